@@ -1,4 +1,4 @@
-//! The limits on concurrent creations, rollouts and replacements. [`Phase`] says which clusters wait and which count.
+//! The limits on concurrent creations, rollouts and replacements. [`QueuePhase`] says which clusters wait and which count.
 
 use std::{
     collections::HashMap,
@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::{time::Time, topics::rollout_limit::Phase};
+use etcd_operator_core::{time::Time, topics::rollout_limit::QueuePhase};
 
 /// Wakes a cluster's supervisor. Its address identifies the cluster's place in the queue.
 type Wake = Arc<dyn Fn() + Send + Sync>;
@@ -63,15 +63,15 @@ impl Place {
     }
 
     /// Whether the cluster may go ahead. One that has begun always may, and moves ahead of the clusters that wait.
-    pub(crate) fn admits(&self, phase: Phase) -> bool {
+    pub(crate) fn admits(&self, phase: QueuePhase) -> bool {
         let mut queues = self.limit.queues();
         let Some(queue) = queues.get_mut(&self.queue) else { return true };
         let Some(index) = self.index(queue).filter(|index| *index >= self.limit.max) else { return true };
-        if phase == Phase::Running {
+        if phase == QueuePhase::Running {
             let own = queue.remove(index);
             queue.insert(0, own);
         }
-        phase == Phase::Running
+        phase == QueuePhase::Running
     }
 }
 
@@ -104,7 +104,7 @@ impl Turn {
     /// Takes or frees a place as the phase needs it. Returns whether the cluster must wait.
     pub(crate) fn must_wait(
         &mut self,
-        phase: Option<Phase>,
+        phase: Option<QueuePhase>,
         now: Time,
         join: impl FnOnce() -> Place,
     ) -> bool {
@@ -145,8 +145,8 @@ mod tests {
 
     use super::*;
 
-    const DUE: Option<Phase> = Some(Phase::Due);
-    const RUNNING: Option<Phase> = Some(Phase::Running);
+    const DUE: Option<QueuePhase> = Some(QueuePhase::Due);
+    const RUNNING: Option<QueuePhase> = Some(QueuePhase::Running);
 
     #[derive(Default)]
     struct Cluster {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     impl Cluster {
-        fn waits(&mut self, limit: &Queues, namespace: &str, phase: Option<Phase>, ms: u64) -> bool {
+        fn waits(&mut self, limit: &Queues, namespace: &str, phase: Option<QueuePhase>, ms: u64) -> bool {
             let wakes = self.wakes.clone();
             let wake = move || {
                 wakes.fetch_add(1, Relaxed);

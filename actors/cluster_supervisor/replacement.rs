@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_operator_core::{
     situation::ClusterSituation,
     time::Time,
-    topics::{membership::replacement_limit::ReplacementProgress, rollout_limit::Phase},
+    topics::{membership::replacement_limit::ReplacementProgress, rollout_limit::QueuePhase},
 };
 
 use crate::queues::{Place, Queues};
@@ -22,7 +22,7 @@ impl Replacement {
     /// come back meanwhile.
     pub(super) fn enter(&mut self, limit: &Queues, now: Time) -> bool {
         if self.progress.is_none() {
-            self.place = Some(limit.join("", || {})).filter(|place| place.admits(Phase::Due));
+            self.place = Some(limit.join("", || {})).filter(|place| place.admits(QueuePhase::Due));
             self.progress = self.place.as_ref().map(|_| ReplacementProgress::new(now));
         }
         self.progress.is_some()
@@ -34,7 +34,7 @@ impl Replacement {
         self.progress.take_if(|progress| progress.is_over());
         let left = self.progress.as_ref().and_then(|progress| progress.counts_for(s.now));
         let place = || self.place.take().unwrap_or_else(|| limit.join("", || {}));
-        self.place = left.is_some().then(place).filter(|place| place.admits(Phase::Running));
+        self.place = left.is_some().then(place).filter(|place| place.admits(QueuePhase::Running));
         left.map(|left| left.max(Duration::from_secs(1)))
     }
 }

@@ -8,7 +8,7 @@ use etcd_operator_core::{
     time::Time,
     topics::{
         creation_limit::creation,
-        rollout_limit::{Phase, rollout},
+        rollout_limit::{QueuePhase, rollout},
     },
     view::Presence,
 };
@@ -27,7 +27,7 @@ impl TurnInBoth {
     /// See [`Turn::must_wait`].
     fn must_wait(
         &mut self,
-        phase: Option<Phase>,
+        phase: Option<QueuePhase>,
         now: Time,
         join_namespace: impl FnOnce() -> Place,
         join_process: impl FnOnce() -> Place,

@@ -64,7 +64,7 @@ pub fn main() -> ExitCode {
         Some("raise-revision") => runtime.block_on(async {
             let etcd: Vec<String> = std::env::args().skip(2).collect();
             tokio::select! {
-                raised = raise_revision::raise(&etcd) => recovered(raised),
+                raised = raise_revision::raise(&etcd) => report_raised_revision(raised),
                 () = terminated() => fail("the Pod was deleted before the revision was raised"),
             }
         }),
@@ -177,7 +177,7 @@ fn failed_as_text(failure: Failure) -> ExitCode {
 
 /// A termination message tells the operator that the revision was not raised, and why. etcd then starts only if the user
 /// has allowed the old revision.
-fn recovered(outcome: Result<u64, Failure>) -> ExitCode {
+fn report_raised_revision(outcome: Result<u64, Failure>) -> ExitCode {
     match outcome {
         Ok(revision) => succeed(format!("the revision is raised to {revision}")),
         Err(failure) => {

@@ -108,7 +108,7 @@ fn at(mut file: &File, offset: u64) -> io::Result<&File> {
     file.seek(SeekFrom::Start(offset)).map(|_| file)
 }
 
-/// An entry of a page. In a branch, its value is the number of the page that begins with its key.
+/// An entry of a B+tree page. In a branch page, the value is the ID of a child page, and the key is that child's first key.
 struct Entry {
     flags: u64,
     key: Vec<u8>,

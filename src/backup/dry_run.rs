@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use etcd_operator_core::etcd::{Alarm, EtcdFailure};
-use etcd_operator_etcd::Access;
+use etcd_operator_etcd::ClusterAccess;
 
 use crate::{failure::Failure, local_etcd, settings::optional};
 
@@ -24,9 +24,9 @@ async fn check(url: String, uri: &str, has_auth: bool) -> Result<(), Failure> {
     };
     let root = PASSWORDS.into_iter().filter_map(optional).map(|password| Some(("root".to_owned(), password)));
     for user in if has_auth { root.collect() } else { vec![None] } {
-        let access = Access { urls: Vec::new(), cluster_id: None, tls: None, user };
+        let access = ClusterAccess { urls: Vec::new(), cluster_id: None, tls: None, user };
         let status = match access.status(&url).await {
-            Err(EtcdFailure::Auth(_)) => continue,
+            Err(EtcdFailure::Auth(..)) => continue,
             status => status.map_err(failed)?,
         };
         let quota = optional("QUOTA_BYTES").and_then(|bytes| bytes.parse::<u64>().ok()).unwrap_or(u64::MAX);

@@ -69,7 +69,7 @@ pub(crate) async fn fetch(
     let mut content = unpack::open(location, settings).await?;
     let copy = tokio::fs::File::create(file).await.map_err(|error| failure("create", file, &error))?;
     let mut copy = tokio::io::BufWriter::with_capacity(BLOCK, copy);
-    let (uri, fits) = (location.uri(), room(location.uri(), file, content.size.is_none()));
+    let (uri, fits) = (location.uri(), make_space_check(location.uri(), file, content.size.is_none()));
     let (grown, pending) = begin_check(file, uri.clone(), settings, recorded);
     let (mut head, mut size) = (Vec::new(), 0);
     while let Some(chunk) = content.chunks.next().await {
@@ -100,7 +100,7 @@ pub(crate) async fn link_or_fetch(
         && std::os::unix::fs::symlink(path, file).is_ok()
     {
         // The member needs that room to defragment.
-        room(location.uri(), file, false)(found.size)?;
+        make_space_check(location.uri(), file, false)(found.size)?;
         let pending = Some(begin_check(file, location.uri(), settings, recorded).1);
         let link = Some((file.to_owned(), hash));
         return Ok(Fetched {
@@ -131,8 +131,9 @@ fn age(modified: Time) -> String {
     format!(". Its data is from before {}, when the file was written", time::show(modified))
 }
 
-/// A test of whether the space that is now free beside `file` holds a snapshot of some size, and what is made of it.
-fn room(uri: String, file: &Path, is_packed: bool) -> impl Fn(u64) -> Result<(), Failure> {
+/// A check that the free disk space beside `file`, as measured now, holds a snapshot of some size and the data directory that
+/// is restored from it.
+fn make_space_check(uri: String, file: &Path, is_packed: bool) -> impl Fn(u64) -> Result<(), Failure> {
     let folder = file.parent().unwrap_or(file);
     let (free, state) = (free_space(folder), if is_packed { "unpacked " } else { "" });
     move |size| {

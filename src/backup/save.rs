@@ -3,7 +3,7 @@
 use std::{future::Future, time::Duration};
 
 use etcd_operator_core::{etcd::EtcdFailure, kinds::snapshot::CANNOT_READ};
-use etcd_operator_etcd::{Access, Database};
+use etcd_operator_etcd::{ClusterAccess, Database};
 use futures::{StreamExt, pin_mut};
 use tokio::time::sleep;
 
@@ -58,7 +58,7 @@ pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifac
 }
 
 /// What a continuous backup needs to know of its snapshots: the revision of the users, and etcd's hash for a sample restore.
-async fn for_continuous(access: &Access) -> Result<(Option<u64>, Option<HashKv>), EtcdFailure> {
+async fn for_continuous(access: &ClusterAccess) -> Result<(Option<u64>, Option<HashKv>), EtcdFailure> {
     let Some(continuous) = optional("CONTINUOUS") else { return Ok((None, None)) };
     let history = access.history().await?;
     // The snapshot matters more than either. Under an alarm, etcd may refuse them.

@@ -7,7 +7,7 @@ use std::{
     sync::LazyLock,
 };
 
-use etcd_operator_etcd::{Access, TlsConfig};
+use etcd_operator_etcd::{ClusterAccess, TlsConfig};
 use etcd_operator_pki::{CA_CRT, TLS_CRT, TLS_KEY, TlsFiles, choose_client};
 
 use crate::{failure::Failure, time};
@@ -109,12 +109,12 @@ fn tls(ca: &Path) -> Result<TlsConfig, Failure> {
 }
 
 /// How the cluster is reached.
-pub(crate) fn access() -> Result<Access, Failure> {
+pub(crate) fn access() -> Result<ClusterAccess, Failure> {
     let cluster_id = optional("ETCD_CLUSTER_ID").map(|id| id.parse());
     let cluster_id = cluster_id
         .transpose()
         .map_err(|_| Failure::Permanent("ETCD_CLUSTER_ID is not a cluster ID".to_owned()))?;
-    Ok(Access {
+    Ok(ClusterAccess {
         cluster_id,
         urls: required("ETCD_ENDPOINTS")?.split(',').map(|url| url.trim().to_owned()).collect(),
         tls: optional("ETCD_TLS_CA_PATH").map(|ca| tls(Path::new(&ca))).transpose()?,

@@ -262,7 +262,7 @@ impl ClusterAction {
         self.non_blocking_key().is_some()
     }
 
-    /// What a non-blocking action writes. None for any other action.
+    /// The backoff key of a non-blocking action: the object that it writes. None for any other action.
     pub fn non_blocking_key(&self) -> Option<BackoffKey> {
         Some(match self {
             ClusterAction::PutCertificates(copy) => BackoffKey::Secret(copy.secret.clone()),

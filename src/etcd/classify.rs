@@ -7,7 +7,7 @@
 use std::{error::Error, io};
 
 use etcd_operator_core::{
-    etcd::{EtcdFailure, Refusal},
+    etcd::{AuthCause, EtcdFailure, Refusal},
     observed::Endpoint,
 };
 use etcd_operator_pki::Untrusted;
@@ -18,7 +18,7 @@ enum Outcome {
     /// Not applied, and never will be.
     No(Refusal),
     /// Not applied, because of the credentials.
-    Auth,
+    Auth(AuthCause),
     /// May have been applied, or may still be.
     Ambiguous,
 }
@@ -48,6 +48,10 @@ fn outcome(text: &str) -> Option<Outcome> {
         "not leader" => No(Refusal::NotLeader),
         "mvcc: database space exceeded" | "no space" => No(Refusal::NoSpace),
         "corrupt cluster" => No(Refusal::Corrupt),
+        "mvcc: required revision has been compacted" => No(Refusal::Compacted),
+        "user name already exists" => No(Refusal::UserExists),
+        "role name already exists" => No(Refusal::RoleExists),
+        "no inflight downgrade job" => No(Refusal::NoDowngrade),
 
         "not capable"
         | "given member URLs are invalid"
@@ -57,13 +61,9 @@ fn outcome(text: &str) -> Option<Outcome> {
         | "cluster has a downgrade job in progress"
         | "cluster version not found during downgrade"
         | "invalid downgrade target version"
-        | NO_DOWNGRADE
         | "invalid client api version"
         | "key is not provided"
-        | "mvcc: required revision has been compacted"
         | "mvcc: required revision is a future revision"
-        | "user name already exists"
-        | "role name already exists"
         | "role name not found"
         | "role is not granted to the user"
         | "permission is not granted to the role"
@@ -72,16 +72,14 @@ fn outcome(text: &str) -> Option<Outcome> {
         | "invalid auth management"
         | LIST_TOO_LONG => No(Refusal::Other(text.to_owned())),
 
+        AUTH_IS_OFF => Auth(AuthCause::Disabled),
+        "authentication failed, invalid user ID or password" => Auth(AuthCause::WrongPassword),
+        "authentication failed, password was given for no password user" => Auth(AuthCause::NoPassword),
+        "user name not found" | "user not found" => Auth(AuthCause::UnknownUser),
         "invalid auth token"
         | "revision of auth store is old"
         | "user name is empty"
-        // The CN of the client certificate is no user, and the call had no token.
-        | "user name not found"
-        | "user not found"
-        | WRONG_PASSWORD
-        | NO_PASSWORD
-        | "permission denied"
-        | AUTH_IS_OFF => Auth,
+        | "permission denied" => Auth(AuthCause::Other),
 
         "no leader"
         | "leader changed"
@@ -94,14 +92,10 @@ fn outcome(text: &str) -> Option<Outcome> {
     })
 }
 
-/// etcd 3.5's error for cancelling a downgrade that is not enabled.
-pub(crate) const NO_DOWNGRADE: &str = "no inflight downgrade job";
 /// etcd's error for a login while authentication is off.
 pub(crate) const AUTH_IS_OFF: &str = "authentication is not enabled";
-/// etcd's error for a wrong password or an unknown user.
-pub(crate) const WRONG_PASSWORD: &str = "authentication failed, invalid user ID or password";
-/// etcd's error for any password of a user that was created without one.
-pub(crate) const NO_PASSWORD: &str = "authentication failed, password was given for no password user";
+/// In tonic's error for a response that exceeds our limit.
+const OVERSIZED: &str = "message length too large";
 
 /// The error for a member list that is too long to read. It is treated as a refusal by etcd, because it proves that etcd
 /// answers.
@@ -114,7 +108,28 @@ pub(crate) fn explain_oversized_list(status: Status) -> Status {
 
 /// Whether an answer has exceeded our limit. tonic has no specific code for this.
 pub(crate) fn is_oversized(status: &Status) -> bool {
-    status.code() == Code::OutOfRange && status.message().contains("message length too large")
+    status.code() == Code::OutOfRange && status.message().contains(OVERSIZED)
+}
+
+/// A failed read or write of keys that the caller can correct.
+#[derive(PartialEq, Eq)]
+pub(crate) enum KeysFailure {
+    LeaseMissing,
+    LeaseExists,
+    Oversized,
+}
+
+impl KeysFailure {
+    /// None for any other failure. Neither etcd nor tonic has a code for these.
+    pub(crate) fn of(failure: &EtcdFailure) -> Option<Self> {
+        let EtcdFailure::Ambiguous(text) = failure else { return None };
+        let known = [
+            ("lease not found", Self::LeaseMissing),
+            ("lease already exists", Self::LeaseExists),
+            (OVERSIZED, Self::Oversized),
+        ];
+        known.into_iter().find(|(words, _)| text.contains(words)).map(|(_, failure)| failure)
+    }
 }
 
 /// What an error of etcd-client means for the cluster.
@@ -136,7 +151,7 @@ pub fn classify_status(status: &Status) -> EtcdFailure {
     let text = etcd_message(status).unwrap_or(message);
     match outcome(text) {
         Some(No(refusal)) => return EtcdFailure::Refused(refusal),
-        Some(Auth) => return EtcdFailure::Auth(text.to_owned()),
+        Some(Auth(cause)) => return EtcdFailure::Auth(cause, text.to_owned()),
         Some(Ambiguous) => return EtcdFailure::Ambiguous(text.to_owned()),
         None => {}
     }
@@ -153,7 +168,7 @@ pub fn classify_status(status: &Status) -> EtcdFailure {
 /// Whether a new login may help. etcd refused the call before handling it.
 pub(crate) fn login_helps(status: &Status, had_token: bool) -> bool {
     let stale = matches!(etcd_message(status), Some("invalid auth token" | "revision of auth store is old"));
-    stale || (!had_token && matches!(classify_status(status), EtcdFailure::Auth(_)))
+    stale || (!had_token && matches!(classify_status(status), EtcdFailure::Auth(..)))
 }
 
 /// Whether etcd failed a read because a new leader was elected while it waited.

@@ -8,7 +8,6 @@ use etcd_operator_core::{
 use etcd_operator_failpoints::{self as failpoints, Failpoint};
 
 use crate::{
-    classify::NO_DOWNGRADE,
     etcd::{Call, Etcd},
     rpc::Rpc,
 };
@@ -46,8 +45,7 @@ impl Etcd {
             return Err(EtcdFailure::Ambiguous("failpoint: reply lost".into()));
         }
         match answer {
-            // Only 3.5 returns this error.
-            Err(EtcdFailure::Refused(Refusal::Other(why))) if why == NO_DOWNGRADE => Ok(()),
+            Err(EtcdFailure::Refused(Refusal::NoDowngrade)) => Ok(()),
             answer => answer.map(drop),
         }
     }

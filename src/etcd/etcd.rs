@@ -2,7 +2,12 @@
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 
-use etcd_operator_core::{etcd::EtcdFailure, ids::MemberName, observed::Endpoint, time::Time};
+use etcd_operator_core::{
+    etcd::{AuthCause, EtcdFailure},
+    ids::MemberName,
+    observed::Endpoint,
+    time::Time,
+};
 use tokio::time::timeout;
 
 use crate::{
@@ -102,8 +107,9 @@ impl Etcd {
         let mut token = self.credentials.token(call.target, None).await.map_err(CallError::NotSent)?;
         let mut fresh = false;
         loop {
-            let rpc = Rpc::new(call.channel.clone(), token.as_ref(), call.limit)
-                .map_err(|e| CallError::NotSent(EtcdFailure::Auth(e.message().to_owned())))?;
+            let rpc = Rpc::new(call.channel.clone(), token.as_ref(), call.limit).map_err(|e| {
+                CallError::NotSent(EtcdFailure::Auth(AuthCause::Other, e.message().to_owned()))
+            })?;
             let open = PendingCall::new(&self.observer, rpc.method());
             let answer = send(rpc).await;
             open.answered(&answer);
@@ -250,7 +256,7 @@ fn named(member: &MemberName, failure: EtcdFailure) -> EtcdFailure {
     match failure {
         EtcdFailure::Ambiguous(text) => EtcdFailure::Ambiguous(with(text)),
         EtcdFailure::Unreachable(text) => EtcdFailure::Unreachable(with(text)),
-        EtcdFailure::Auth(text) => EtcdFailure::Auth(with(text)),
+        EtcdFailure::Auth(cause, text) => EtcdFailure::Auth(cause, with(text)),
         EtcdFailure::Tls(text) => EtcdFailure::Tls(with(text)),
         other @ (EtcdFailure::Refused(_) | EtcdFailure::WrongPeer(_)) => other,
     }

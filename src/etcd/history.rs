@@ -11,7 +11,7 @@ use crate::{
     classify,
     keys::Keys,
     rpc::{Header, Rpc},
-    snapshot::{Access, Connection, STREAM_TIMEOUT},
+    snapshot::{ClusterAccess, Connection, STREAM_TIMEOUT},
 };
 
 /// `mvccpb.Event`.
@@ -126,7 +126,7 @@ pub struct History {
     connection: Connection,
 }
 
-impl Access {
+impl ClusterAccess {
     /// Chooses a voter that reaches a quorum, a follower if possible.
     ///
     /// # Errors

@@ -9,8 +9,9 @@ use etcd_client::{
 use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
 
 use crate::{
+    classify::KeysFailure,
     rpc::Rpc,
-    snapshot::{Access, Connection, Voter},
+    snapshot::{ClusterAccess, Connection, Voter},
 };
 
 /// Maximum size in bytes of a key with its value, and of a response. `options.maxRequestBytes` is at most 10 MiB.
@@ -91,7 +92,7 @@ pub struct Keys {
     others: Vec<Connection>,
 }
 
-impl Access {
+impl ClusterAccess {
     /// Chooses a voter that reaches a quorum.
     ///
     /// # Errors
@@ -117,11 +118,6 @@ impl Keys {
         }
         Err(last)
     }
-}
-
-/// Whether the message from etcd or tonic contains `text`. Neither has an error code for these cases.
-fn mentions(failure: &EtcdFailure, message: &str) -> bool {
-    failure.to_string().contains(message)
 }
 
 impl Keys {
@@ -177,7 +173,9 @@ impl Keys {
             let options = GetOptions::new().with_revision(scan.revision).with_serializable();
             let options = options.with_range(end.clone()).with_limit(scan.limit as i64);
             let mut answer = match self.range(&scan.from, options).await {
-                Err(failure) if scan.limit > 1 && mentions(&failure, "message length too large") => {
+                Err(failure)
+                    if scan.limit > 1 && KeysFailure::of(&failure) == Some(KeysFailure::Oversized) =>
+                {
                     scan.limit = 1;
                     continue;
                 }
@@ -262,7 +260,7 @@ impl Keys {
         // An older lease may expire while the others are granted.
         for _ in 0..3 {
             match self.connection.call(&write).await {
-                Err(failure) if mentions(&failure, "lease not found") => {}
+                Err(failure) if KeysFailure::of(&failure) == Some(KeysFailure::LeaseMissing) => {}
                 answer => return answer,
             }
             for (&id, &ttl) in &leases {
@@ -270,7 +268,7 @@ impl Keys {
                 let grant =
                     |rpc: Rpc| async move { rpc.client().await?.lease_grant(ttl, Some(options)).await };
                 if let Err(failure) = self.connection.call(grant).await
-                    && !mentions(&failure, "lease already exists")
+                    && KeysFailure::of(&failure) != Some(KeysFailure::LeaseExists)
                 {
                     return Err(failure);
                 }

@@ -50,7 +50,7 @@ pub use ports::{
     MembershipWriter, RootAccess,
 };
 pub use session::{LoginSource, Session};
-pub use snapshot::{Access, Database};
+pub use snapshot::{ClusterAccess, Database};
 pub use tls::{Handshake, TlsConfig};
 pub use tunnel::{Stream, Tunnel};
 pub use users::Users;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 use etcd_operator_core::{
-    etcd::{Alarm, Compacted, Downgrade, EtcdFailure, KvHash, Refusal},
+    etcd::{Alarm, AuthCause, Compacted, Downgrade, EtcdFailure, KvHash, Refusal},
     ids::MemberId,
     observed::Endpoint,
 };
@@ -17,7 +17,7 @@ use futures::{
 };
 
 use crate::{
-    classify::{AUTH_IS_OFF, classify},
+    classify::classify,
     credentials::Token,
     etcd::{Call, Etcd},
     ports::EtcdMaintenance,
@@ -165,8 +165,7 @@ impl EtcdMaintenance for Etcd {
                 rpc.client().await?.compact(-1, Some(CompactionOptions::new().with_physical())).await
             };
             match self.pooled_call(target, self.deadlines().read, call).await.map(drop) {
-                Ok(()) | Err(EtcdFailure::Refused(Refusal::LearnerAsked)) => {}
-                Err(EtcdFailure::Refused(Refusal::Other(why))) if why.ends_with("compacted") => {}
+                Ok(()) | Err(EtcdFailure::Refused(Refusal::LearnerAsked | Refusal::Compacted)) => {}
                 Err(failure) => tracing::warn!(
                     member = %target.member, %failure,
                     "a member did not recount its free pages, so its database may look fuller than it is. The operator will retry"
@@ -221,7 +220,7 @@ impl Etcd {
             rpc.client().await?.compact(revision, Some(CompactionOptions::new().with_physical())).await
         };
         match self.timed_call(call, compact).await {
-            Err(EtcdFailure::Refused(Refusal::Other(why))) if why.ends_with("compacted") => Ok(false),
+            Err(EtcdFailure::Refused(Refusal::Compacted)) => Ok(false),
             answer => answer.map(|_| true),
         }
     }
@@ -245,7 +244,7 @@ impl Etcd {
     ) -> Result<Option<Token>, EtcdFailure> {
         match self.pooled_call(target, self.deadlines().read, |rpc| rpc.authenticate(name, password)).await {
             Ok(token) => Ok(Some(token)),
-            Err(EtcdFailure::Auth(why)) if why.contains(AUTH_IS_OFF) => Ok(None),
+            Err(EtcdFailure::Auth(AuthCause::Disabled, _)) => Ok(None),
             Err(failure) => Err(failure),
         }
     }

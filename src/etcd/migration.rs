@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
+use etcd_operator_core::{
+    etcd::{AuthCause, EtcdFailure},
+    observed::Endpoint,
+};
 
-use crate::{etcd::Etcd, rpc::Rpc};
+use crate::{classify::classify, etcd::Etcd, rpc::Rpc};
 
 /// The name of etcd's root user and root role.
 const ROOT: &str = "root";
@@ -33,8 +36,10 @@ impl Etcd {
                 let mut auth = rpc.client().await?.auth_client();
                 auth.auth_disable().await?;
                 match auth.user_delete(ROOT).await {
-                    Err(error) if !error.to_string().contains("user name not found") => return Err(error),
-                    _ => {}
+                    Ok(_) => {}
+                    Err(error)
+                        if matches!(classify(&error), EtcdFailure::Auth(AuthCause::UnknownUser, _)) => {}
+                    Err(error) => return Err(error),
                 }
                 auth.user_add(ROOT, password, None).await?;
                 auth.user_grant_role(ROOT, ROOT).await?;

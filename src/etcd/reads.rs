@@ -175,7 +175,7 @@ impl Etcd {
             Err(failed) => {
                 let answered = failed.is_answer();
                 match failed.into_failure() {
-                    EtcdFailure::Auth(_) if answered => Ok(None),
+                    EtcdFailure::Auth(..) if answered => Ok(None),
                     failure => Err(failure),
                 }
             }
@@ -226,7 +226,7 @@ where
 fn more_informative(old: Option<EtcdFailure>, new: EtcdFailure) -> EtcdFailure {
     let rank = |failure: &EtcdFailure| match failure {
         EtcdFailure::WrongPeer(_) => 6,
-        EtcdFailure::Auth(_) => 5,
+        EtcdFailure::Auth(..) => 5,
         EtcdFailure::Refused(Refusal::LearnerAsked) => 2,
         EtcdFailure::Refused(_) => 4,
         EtcdFailure::Ambiguous(_) => 3,

@@ -16,7 +16,7 @@ use std::{
 
 use etcd_client::Client;
 use etcd_operator_core::{
-    etcd::{EtcdFailure, Refusal},
+    etcd::{AuthCause, EtcdFailure, Refusal},
     ids::MemberName,
     login::{Login, Password, PasswordId},
     observed::Endpoint,
@@ -163,7 +163,7 @@ impl Session {
             let just_tried =
                 |(tried, at): &(Vec<_>, Instant)| *tried == ids(&passwords) && at.elapsed() < RETRY_DELAY;
             if self.held().tried.as_ref().is_some_and(just_tried) {
-                return Err(EtcdFailure::Auth("the last login has just failed".to_owned()));
+                return Err(EtcdFailure::Auth(AuthCause::Other, "the last login has just failed".to_owned()));
             }
             self.note_required(deadline);
             let (_lock, _) = self.log_in(lock, passwords, by).await?;
@@ -245,8 +245,8 @@ impl Session {
                 let channel = self.etcd.channels().get(self.etcd.dialer(), target)?.channel();
                 match self.send(channel, target, None, LOGIN_TIMEOUT, login).await {
                     Ok(token) => Ok(LoginResult::Accepted(password.clone(), token)),
-                    Err(EtcdFailure::Auth(why)) if why == classify::AUTH_IS_OFF => Ok(LoginResult::Off),
-                    Err(EtcdFailure::Auth(_)) => Ok(LoginResult::Refused),
+                    Err(EtcdFailure::Auth(AuthCause::Disabled, _)) => Ok(LoginResult::Off),
+                    Err(EtcdFailure::Auth(..)) => Ok(LoginResult::Refused),
                     Err(failure) => Err(failure),
                 }
             });
@@ -270,7 +270,7 @@ impl Session {
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
         let rpc = Rpc::new(channel, token, limit);
-        let rpc = rpc.map_err(|status| EtcdFailure::Auth(status.message().to_owned()))?;
+        let rpc = rpc.map_err(|status| EtcdFailure::Auth(AuthCause::Other, status.message().to_owned()))?;
         if let Ok(answer) = timeout(limit, call(rpc)).await {
             return answer.map_err(|error| classify::classify(&error));
         }
@@ -356,7 +356,7 @@ impl Session {
     async fn set(&self, wanted: PasswordId, may_write: MayWrite<'_>) -> Result<(), EtcdFailure> {
         let passwords = self.passwords().unwrap_or_default();
         let Some(password) = passwords.iter().find(|password| password.id == wanted) else {
-            return Err(EtcdFailure::Auth("the password has changed meanwhile".to_owned()));
+            return Err(EtcdFailure::Auth(AuthCause::Other, "the password has changed meanwhile".to_owned()));
         };
         let change =
             |mut etcd: Client| async move { etcd.user_change_password(ROOT, password.text.clone()).await };
@@ -368,7 +368,7 @@ impl Session {
             Some(token) => Some(self.change(may_write, Some(&token), change).await),
             None => None,
         };
-        if let Some(changed) = changed.filter(|changed| !matches!(changed, Err(EtcdFailure::Auth(_)))) {
+        if let Some(changed) = changed.filter(|changed| !matches!(changed, Err(EtcdFailure::Auth(..)))) {
             changed?;
         } else {
             let answer;
@@ -378,7 +378,10 @@ impl Session {
                 LoginResult::Accepted(has, _) if has.id == wanted => return Ok(()),
                 LoginResult::Accepted(_, token) => self.change(may_write, Some(&token), change).await?,
                 LoginResult::Refused => {
-                    return Err(EtcdFailure::Auth("etcd refuses every password of the operator".to_owned()));
+                    return Err(EtcdFailure::Auth(
+                        AuthCause::Other,
+                        "etcd refuses every password of the operator".to_owned(),
+                    ));
                 }
             }
         }
@@ -400,7 +403,7 @@ fn ids(passwords: &[Password]) -> Vec<PasswordId> {
 fn made(result: Result<(), EtcdFailure>) -> Result<bool, EtcdFailure> {
     match result {
         Ok(()) => Ok(true),
-        Err(EtcdFailure::Refused(Refusal::Other(why))) if why.ends_with("already exists") => Ok(false),
+        Err(EtcdFailure::Refused(Refusal::UserExists | Refusal::RoleExists)) => Ok(false),
         Err(failure) => Err(failure),
     }
 }

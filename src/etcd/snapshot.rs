@@ -10,7 +10,7 @@ use std::{
 
 use etcd_client::CompactionOptions;
 use etcd_operator_core::{
-    etcd::{Alarm, EtcdFailure, ListedMember, MemberStatus},
+    etcd::{Alarm, AuthCause, EtcdFailure, ListedMember, MemberStatus},
     ids::ClusterId,
     version::EtcdVersion,
 };
@@ -34,7 +34,7 @@ const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(99_999);
 
 /// Endpoints and credentials of a cluster.
-pub struct Access {
+pub struct ClusterAccess {
     /// Client URLs. Any one of them leads to a voter.
     pub urls: Vec<String>,
     /// The expected cluster. A Pod of another cluster may have taken over an address.
@@ -84,7 +84,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    async fn open(access: &Access, url: &str) -> Result<Self, EtcdFailure> {
+    async fn open(access: &ClusterAccess, url: &str) -> Result<Self, EtcdFailure> {
         let failed = |error: tonic::transport::Error| {
             EtcdFailure::Unreachable(format!("{url}: {}", classify::chain(&error)))
         };
@@ -118,7 +118,7 @@ impl Connection {
         let answer = timed(self.rpc_with(None, CALL_TIMEOUT)?.authenticate(name, password)).await?;
         let token = match answer.map_err(|error| classify::classify(&error)) {
             // Authentication is about to be enabled, or a user has disabled it.
-            Err(EtcdFailure::Auth(why)) if why == classify::AUTH_IS_OFF => None,
+            Err(EtcdFailure::Auth(AuthCause::Disabled, _)) => None,
             token => Some(token?),
         };
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
@@ -127,7 +127,7 @@ impl Connection {
 
     fn rpc_with(&self, token: Option<&Token>, limit: Duration) -> Result<Rpc, EtcdFailure> {
         Rpc::new(crate::rpc::boxed(self.channel.clone()), token, limit)
-            .map_err(|status| EtcdFailure::Auth(status.message().to_owned()))
+            .map_err(|status| EtcdFailure::Auth(AuthCause::Other, status.message().to_owned()))
     }
 
     pub(crate) fn rpc(&self, limit: Duration) -> Result<Rpc, EtcdFailure> {
@@ -159,7 +159,7 @@ async fn timed<T>(call: impl Future<Output = T>) -> Result<T, EtcdFailure> {
 /// A voter's name, connection and Status.
 pub(crate) type Voter = (String, Connection, MemberStatus);
 
-impl Access {
+impl ClusterAccess {
     /// The voters that answer, with the leader last, and the failure to report if none of them is usable.
     pub(crate) async fn reachable_voters(&self) -> Result<(Vec<Voter>, EtcdFailure), EtcdFailure> {
         let mut voters = Vec::new();
@@ -231,7 +231,7 @@ impl Access {
     /// Bytes that the member at `url` has in use. Waits for running compactions, however long they take.
     ///
     /// # Errors
-    /// See [`Access::status`].
+    /// See [`ClusterAccess::status`].
     pub async fn bytes_in_use(&self, url: &str) -> Result<u64, EtcdFailure> {
         let connection = Connection::open(self, url).await?;
         // etcd refuses to compact to -1, but first waits for its compactions and commits. A page counts as free only two commits

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use etcd_client::{Permission, PermissionType, RoleRevokePermissionOptions, UserAddOptions};
 use etcd_operator_core::{
     accounts::{Access, EtcdAccounts, EtcdUser, Keys, PasswordCheck, Permissions, UsersView},
-    etcd::EtcdFailure,
+    etcd::{AuthCause, EtcdFailure},
     login::{PasswordId, SpecPassword},
     observed::Endpoint,
     topics::auth::grants::UserChange,
@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::{
-    classify::{AUTH_IS_OFF, NO_PASSWORD, WRONG_PASSWORD},
+    classify::AUTH_IS_OFF,
     etcd::{Call, Etcd},
     ports::{EtcdUsers, RootAccess as _},
     rpc::{Channel, Rpc},
@@ -51,7 +51,9 @@ impl Users {
 
     fn password(&self, user: &str, id: PasswordId) -> Result<String, EtcdFailure> {
         let password = self.session.root().password_of(user).filter(|password| password.id == id);
-        let changed = || EtcdFailure::Auth(format!("the password of user {user} has changed meanwhile"));
+        let changed = || {
+            EtcdFailure::Auth(AuthCause::Other, format!("the password of user {user} has changed meanwhile"))
+        };
         password.map(|password| password.text).ok_or_else(changed)
     }
 
@@ -66,8 +68,8 @@ impl Users {
         let anonymous = self.etcd.with_token(None);
         match anonymous.timed_call(call, |rpc| rpc.authenticate(user, password)).await {
             Ok(_) => Ok(PasswordCheck::Accepted),
-            Err(EtcdFailure::Auth(why)) if why.ends_with(WRONG_PASSWORD) => Ok(PasswordCheck::Refused),
-            Err(EtcdFailure::Auth(why)) if why.ends_with(NO_PASSWORD) => Ok(PasswordCheck::NoPassword),
+            Err(EtcdFailure::Auth(AuthCause::WrongPassword, _)) => Ok(PasswordCheck::Refused),
+            Err(EtcdFailure::Auth(AuthCause::NoPassword, _)) => Ok(PasswordCheck::NoPassword),
             Err(failure) => Err(failure),
         }
     }
@@ -78,7 +80,7 @@ impl Users {
         let revision = self.etcd.timed_call(&call, Rpc::auth_revision).await?;
         if revision.is_none() && self.session.accepted().is_some() {
             self.session.note_auth_disabled();
-            return Err(EtcdFailure::Auth(AUTH_IS_OFF.to_owned()));
+            return Err(EtcdFailure::Auth(AuthCause::Disabled, AUTH_IS_OFF.to_owned()));
         }
         if revision.is_some() && unless == revision {
             return Ok(None);

@@ -3,7 +3,8 @@
 use std::{io, path::Path};
 
 use etcd_operator_core::etcd::EtcdFailure;
-use etcd_operator_kubernetes::client::error::chain;
+use etcd_operator_kubernetes::client::error::{chain, is_denial};
+use kube::core::Status;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +19,8 @@ pub enum Failure {
         doing: String,
         /// The API server's error, or why there was no response.
         why: String,
+        /// The API server's response. None if there was none, or if a webhook has chosen its code and reason.
+        status: Option<Box<Status>>,
     },
     /// The CRD with this plural is not installed.
     #[error("the API server has no {0}: the CRDs of the operator are not installed")]
@@ -51,7 +54,11 @@ impl Failure {
             kube::Error::Service(cause) => chain(&**cause),
             other => chain(other),
         };
-        Self::Api { doing: doing.into(), why }
+        let status = match error {
+            kube::Error::Api(status) if !is_denial(&status.message) => Some(status.clone()),
+            _ => None,
+        };
+        Self::Api { doing: doing.into(), why, status }
     }
 
     pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> Self {
@@ -67,5 +74,20 @@ impl Failure {
     /// A [`Failure::Refused`] with this message.
     pub fn refused(text: impl Into<String>) -> Self {
         Self::Refused(text.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_of_a_response_is_kept_unless_a_webhook_has_chosen_it() {
+        let is_conflict = |message: &str| {
+            let error = kube::Error::Api(Status::failure(message, "Conflict").with_code(409).boxed());
+            matches!(Failure::api("editing", &error), Failure::Api { status: Some(status), .. } if status.is_conflict())
+        };
+        assert!(is_conflict("any words"));
+        assert!(!is_conflict(r#"admission webhook "policy" denied the request: not now"#));
     }
 }

@@ -60,7 +60,7 @@ impl Kind {
 }
 
 pub(crate) fn api_error(doing: String) -> impl FnOnce(ApiFailure) -> Failure {
-    move |failure| Failure::Api { doing, why: failure.to_string() }
+    move |failure| Failure::Api { doing, why: failure.to_string(), status: None }
 }
 
 /// One write, with a timeout and without a retry.

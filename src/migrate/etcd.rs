@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec};
-use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
+use etcd_operator_core::{
+    etcd::{AuthCause, EtcdFailure},
+    observed::Endpoint,
+};
 use etcd_operator_etcd::EtcdReads as _;
 use etcd_operator_kubectl::connect::{EtcdConnection, Kubernetes};
 use etcd_operator_kubectl::{Failure, save_snapshot};
@@ -129,9 +132,9 @@ impl EtcdClient for PortForwarded {
 
 /// What a failed login says about root.
 fn root_auth(failure: EtcdFailure) -> Result<RootAuth, EtcdFailure> {
-    match failure.to_string() {
-        why if why.contains("password was given for no password user") => Ok(RootAuth::NoPassword),
-        why if why.contains("authentication failed") => Ok(RootAuth::WrongPassword),
+    match failure {
+        EtcdFailure::Auth(AuthCause::NoPassword, _) => Ok(RootAuth::NoPassword),
+        EtcdFailure::Auth(..) => Ok(RootAuth::WrongPassword),
         _ => Err(failure),
     }
 }
@@ -142,10 +145,9 @@ mod tests {
 
     #[test]
     fn a_root_with_another_password_is_not_taken_for_one_without() {
-        let auth = |why: &str| root_auth(EtcdFailure::Auth(why.to_owned()));
-        let none = "authentication failed, password was given for no password user";
-        assert_eq!(auth(none), Ok(RootAuth::NoPassword));
-        assert_eq!(auth("authentication failed, invalid user ID or password"), Ok(RootAuth::WrongPassword));
+        let auth = |cause| root_auth(EtcdFailure::Auth(cause, String::new()));
+        assert_eq!(auth(AuthCause::NoPassword), Ok(RootAuth::NoPassword));
+        assert_eq!(auth(AuthCause::WrongPassword), Ok(RootAuth::WrongPassword));
         assert!(root_auth(EtcdFailure::Unreachable("no route".to_owned())).is_err());
     }
 }

@@ -230,6 +230,7 @@ impl<M: EtcdClient> Executor<'_, M> {
                     return Err(Failure::Api {
                         doing: step.name.clone(),
                         why: format!("{failure}. Run this again to continue"),
+                        status: None,
                     });
                 }
             }

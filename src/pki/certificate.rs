@@ -117,7 +117,10 @@ impl Certificate {
     /// Parses a certificate that a peer presents in a handshake.
     pub(crate) fn parse_presented(der: &[u8]) -> Result<Self, String> {
         let certificate = Self::parse(der)?;
-        certificate.key.problem_if_presented().map_or(Ok(certificate), Err)
+        match certificate.key.problem_if_presented() {
+            Some(problem) => Err(problem.to_string()),
+            None => Ok(certificate),
+        }
     }
 
     pub(crate) fn id(&self) -> String {

@@ -163,7 +163,7 @@ fn verify_handshake(
         return Ok(HandshakeSignatureValid::assertion());
     }
     let mismatch = || "the handshake is not signed with the key of the certificate".to_owned();
-    Err(untrusted(key.problem().unwrap_or_else(mismatch)))
+    Err(untrusted(key.problem().map_or_else(mismatch, |problem| problem.to_string())))
 }
 
 impl ServerCertVerifier for Verifier {

@@ -74,7 +74,9 @@ impl PrivateKey {
                         let (_, seed) = Any::from_der(key.data).map_err(|_| malformed())?;
                         Ok(Self::Ed25519(seed.data.to_vec()))
                     }
-                    other => Err(public_key::unsupported(public_key::other_type(other))),
+                    other => {
+                        Err(public_key::KeyProblem::Unsupported(public_key::other_type(other)).to_string())
+                    }
                 }
             }
             _ => Err(malformed()),

@@ -1,6 +1,6 @@
 //! Public keys, and the signatures that Go's `crypto/x509` verifies with them. ring does the work where it can.
 
-use std::ops::RangeInclusive;
+use std::{fmt, ops::RangeInclusive};
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier as _;
 use ring::{digest, signature as fast};
@@ -147,10 +147,6 @@ pub(crate) fn other_type(oid: &str) -> &'static str {
     }
 }
 
-pub(crate) fn unsupported(kind: &str) -> String {
-    format!("the key type is {kind}, which etcd does not support. Use RSA, ECDSA or Ed25519")
-}
-
 /// A big-endian number without its leading zeros.
 pub(crate) fn trimmed(number: &[u8]) -> &[u8] {
     number.split_at(number.iter().take_while(|byte| **byte == 0).count()).1
@@ -184,21 +180,19 @@ impl PublicKey {
     }
 
     /// Why Go verifies nothing with this key.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<KeyProblem<'_>> {
         match self {
-            Self::Rsa { n, .. } if !RSA_BITS.contains(&bits(n)) => Some(rsa_size(n)),
-            Self::Rsa { e, .. } if bits(e) > 31 => {
-                Some("the RSA exponent has more than the 31 bits that etcd accepts".to_owned())
-            }
-            Self::Other(kind) => Some(unsupported(kind)),
+            Self::Rsa { n, .. } if !RSA_BITS.contains(&bits(n)) => Some(KeyProblem::RsaSize(bits(n))),
+            Self::Rsa { e, .. } if bits(e) > 31 => Some(KeyProblem::RsaExponent),
+            Self::Other(kind) => Some(KeyProblem::Unsupported(kind)),
             _ => None,
         }
     }
 
     /// Why Go ends a handshake in which any certificate has this key.
-    pub(crate) fn problem_if_presented(&self) -> Option<String> {
+    pub(crate) fn problem_if_presented(&self) -> Option<KeyProblem<'_>> {
         match self {
-            Self::Rsa { n, .. } if bits(n) > PRESENTED_RSA_BITS => Some(rsa_size(n)),
+            Self::Rsa { n, .. } if bits(n) > PRESENTED_RSA_BITS => Some(KeyProblem::RsaSize(bits(n))),
             _ => None,
         }
     }
@@ -237,9 +231,29 @@ impl PublicKey {
     }
 }
 
-fn rsa_size(n: &[u8]) -> String {
-    let least = RSA_BITS.start();
-    format!("the RSA key has {} bits. Use {least} to {PRESENTED_RSA_BITS} bits", bits(n))
+/// Why etcd cannot use a key.
+pub(crate) enum KeyProblem<'a> {
+    /// The modulus has this many bits.
+    RsaSize(usize),
+    RsaExponent,
+    /// The key has this type.
+    Unsupported(&'a str),
+}
+
+impl fmt::Display for KeyProblem<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RsaSize(bits) => write!(
+                f,
+                "the RSA key has {bits} bits. Use {} to {PRESENTED_RSA_BITS} bits",
+                RSA_BITS.start()
+            ),
+            Self::RsaExponent => write!(f, "the RSA exponent has more than the 31 bits that etcd accepts"),
+            Self::Unsupported(kind) => {
+                write!(f, "the key type is {kind}, which etcd does not support. Use RSA, ECDSA or Ed25519")
+            }
+        }
+    }
 }
 
 fn any_ecdsa(curve: Curve, point: &[u8], digest: &[u8], der: &[u8]) -> Result<(), p521::ecdsa::Error> {

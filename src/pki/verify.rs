@@ -130,7 +130,8 @@ impl Leaf {
 
     /// Whether the extended key usages allow `clientAuth`.
     pub fn allows_client_auth(&self) -> bool {
-        self.certificate.problem(Purpose { server: false, client: true }).is_none()
+        let extensions = &self.certificate.extensions;
+        extensions.unhandled.is_none() && !extensions.lacks.client
     }
 
     /// The fingerprints of those CAs that the certificate chains to for its purpose, directly or through its intermediates.

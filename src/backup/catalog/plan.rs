@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use etcd_operator_core::{
     ids::ClusterId,
     kinds::{
-        shared_folder::{Lifetime, candidates},
+        shared_folder::{Lifetime, find_source_clusters},
         windows::{Point, Span, Target, latest},
     },
     time::Time,
@@ -61,7 +61,7 @@ impl Catalog {
             ..*span
         };
         let spans: Vec<Span> = self.chains.runs.iter().map(whole).collect();
-        match &candidates(&self.bases(), &spans, target)[..] {
+        match &find_source_clusters(&self.bases(), &spans, target)[..] {
             [one] if self.has_snapshot_of(one.cluster) => self.retain(one.cluster),
             [] | [_] => {}
             several => {

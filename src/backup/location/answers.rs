@@ -1,6 +1,9 @@
 //! Adapts the answers of any store before object_store sees them.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use http::{StatusCode, header::RETRY_AFTER};
@@ -8,6 +11,16 @@ use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, Htt
 
 /// The least and the most seconds before a throttled request is repeated. object_store alone gives up within about three.
 const THROTTLED: (u64, u64) = (3, 20);
+
+/// A request extension that receives the status of the last response. object_store's errors keep most statuses in a private type.
+#[derive(Clone, Default)]
+pub(super) struct LastStatus(Arc<Mutex<Option<StatusCode>>>);
+
+impl LastStatus {
+    pub(super) fn get(&self) -> Option<StatusCode> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Answers(pub(super) HttpClient);
@@ -21,7 +34,13 @@ impl HttpService for Answers {
             .unwrap_or_default()
             .split('&')
             .any(|pair| matches!(pair, "list-type=2" | "comp=list"));
-        let response = self.0.execute(request).await?;
+        let last_status = request.extensions().get::<LastStatus>().cloned();
+        let response = self.0.execute(request).await;
+        if let Some(LastStatus(last)) = last_status {
+            *last.lock().unwrap_or_else(PoisonError::into_inner) =
+                response.as_ref().ok().map(HttpResponse::status);
+        }
+        let response = response?;
         match response.status() {
             StatusCode::OK if lists => {
                 let (head, body) = response.into_parts();

@@ -9,10 +9,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use etcd_operator_core::time::Time;
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, path::Path};
+use http::StatusCode;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions, path::Path};
 
 use super::{
     Folder, Listed, Location, PAGE,
+    answers::LastStatus,
     bucket::{Bucket, Object},
     client::{Provider, RETIRED_KEY},
     number, numbered,
@@ -21,6 +23,10 @@ use crate::{failure::Failure, time};
 
 /// An empty object that is created twice, to see whether the store honours `If-None-Match`.
 const PROBE: &str = "catalog/if-none-match";
+
+/// How stores that do not support `If-None-Match` refuse it.
+const REFUSALS: [StatusCode; 3] =
+    [StatusCode::BAD_REQUEST, StatusCode::FORBIDDEN, StatusCode::NOT_IMPLEMENTED];
 
 pub(super) struct Objects {
     /// Has the bucket as its root.
@@ -59,12 +65,27 @@ impl Objects {
     fn failure(&self, what: &str, path: &Path, error: &Error) -> Failure {
         self.provider.failure(what, &format!("{}/{path}", self.uri), error)
     }
+
+    async fn put_if_absent(&self, path: &Path, content: Bytes) -> Result<Conditional, Failure> {
+        let (mut options, status) = (PutOptions::from(PutMode::Create), LastStatus::default());
+        options.extensions.insert(status.clone());
+        match self.store.put_opts(path, content.into(), options).await {
+            Ok(_) => Ok(Conditional::Created),
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(Conditional::Exists),
+            Err(_) if status.get().is_some_and(|status| REFUSALS.contains(&status)) => {
+                Ok(Conditional::Refused)
+            }
+            Err(error) => Err(self.failure("write", path, &error)),
+        }
+    }
 }
 
-/// Stores that do not support `If-None-Match` refuse it in various ways.
-fn is_refusal(error: &Error) -> bool {
-    let text = error.to_string();
-    ["400 Bad Request", "403 Forbidden", "501 Not Implemented"].iter().any(|status| text.contains(status))
+/// The outcome of a write with `If-None-Match`.
+enum Conditional {
+    Created,
+    Exists,
+    /// The store may not support the header.
+    Refused,
 }
 
 /// None for the object with which consoles mark the folder itself.
@@ -165,11 +186,10 @@ impl Folder for Objects {
     async fn create(&self, name: &str, content: Bytes) -> Result<bool, Failure> {
         let path = self.path(name)?;
         if !self.unconditional.load(Ordering::Relaxed) {
-            match self.store.put_opts(&path, content.clone().into(), PutMode::Create.into()).await {
-                Ok(_) => return Ok(true),
-                Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => return Ok(false),
-                Err(error) if is_refusal(&error) => {}
-                Err(error) => return Err(self.failure("write", &path, &error)),
+            match self.put_if_absent(&path, content.clone()).await? {
+                Conditional::Created => return Ok(true),
+                Conditional::Exists => return Ok(false),
+                Conditional::Refused => {}
             }
         }
         // Without the condition, a last look has to do.
@@ -184,14 +204,11 @@ impl Folder for Objects {
     async fn creates_atomically(&self) -> Result<bool, Failure> {
         let path = self.path(PROBE)?;
         for _ in 0..2 {
-            match self.store.put_opts(&path, Bytes::new().into(), PutMode::Create.into()).await {
-                Ok(_) => {}
-                Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => return Ok(true),
+            match self.put_if_absent(&path, Bytes::new()).await? {
+                Conditional::Created => {}
+                Conditional::Exists => return Ok(true),
                 // The refusal is about the condition only if a plain write works.
-                Err(error) if is_refusal(&error) => {
-                    return self.create(PROBE, Bytes::new()).await.map(|_| false);
-                }
-                Err(error) => return Err(self.failure("write", &path, &error)),
+                Conditional::Refused => return self.create(PROBE, Bytes::new()).await.map(|_| false),
             }
         }
         Ok(false)
@@ -203,5 +220,66 @@ impl Folder for Objects {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failure("delete", &path, &error)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{Method, header};
+    use object_store::{
+        RetryConfig,
+        aws::AmazonS3Builder,
+        client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService},
+    };
+
+    use super::*;
+    use crate::{
+        location::{
+            answers::Answers,
+            client::{self, Connector, Service},
+        },
+        settings::Settings,
+    };
+
+    /// An empty store that answers each conditional write with this status.
+    #[derive(Debug)]
+    struct Refusing(u16);
+
+    #[async_trait]
+    impl HttpService for Refusing {
+        async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+            let status = match request.method() {
+                _ if request.headers().contains_key(header::IF_NONE_MATCH) => self.0,
+                &Method::PUT => 200,
+                _ => 404,
+            };
+            let response = http::Response::builder().status(status).header(header::ETAG, "1");
+            Ok(response.body(String::new().into()).unwrap())
+        }
+    }
+
+    fn folder(status: u16) -> Objects {
+        const SERVICE: Service = Service { uid: "", forbidden: "", hints: &[] };
+        let endpoint = "https://store.invalid".parse().unwrap();
+        let (_, provider) = client::build(&Settings::default(), &endpoint, &SERVICE).unwrap();
+        let store = AmazonS3Builder::new()
+            .with_bucket_name("b")
+            .with_endpoint(endpoint)
+            .with_access_key_id("id")
+            .with_secret_access_key("key")
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_http_connector(Connector(HttpClient::new(Answers(HttpClient::new(Refusing(status))))));
+        Objects::new(Arc::new(store.build().unwrap()), "s3://b".to_owned(), provider)
+    }
+
+    #[tokio::test]
+    async fn only_a_refused_condition_leads_to_a_write_without_the_condition() {
+        for status in [400, 403, 501] {
+            assert!(folder(status).create("a", Bytes::new()).await.unwrap(), "{status}");
+            assert!(!folder(status).creates_atomically().await.unwrap(), "{status}");
+        }
+        assert!(!folder(412).create("a", Bytes::new()).await.unwrap());
+        assert!(folder(412).creates_atomically().await.unwrap());
+        assert!(folder(500).create("a", Bytes::new()).await.is_err());
     }
 }

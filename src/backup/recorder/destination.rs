@@ -20,7 +20,8 @@ pub(super) struct Destination {
 /// The environment, with each of `CREDENTIAL_VARIABLES` read from the file of its name.
 fn current() -> Settings {
     let (mut settings, mount) = (env().clone(), optional("CREDENTIALS_DIR").unwrap_or_default());
-    // The kubelet swaps this link, so files that are read through its target belong together.
+    // The kubelet updates a Secret volume by swapping the symlink `..data` atomically. Resolve it once, so that all files are
+    // from one version of the Secret.
     let folder = fs::canonicalize(Path::new(&mount).join("..data")).unwrap_or_else(|_| mount.into());
     for name in optional("CREDENTIAL_VARIABLES").unwrap_or_default().split_whitespace() {
         match fs::read(folder.join(name)) {

@@ -113,7 +113,7 @@ pub(super) async fn follow<'a>(
 /// Certificates are read again each time. A changed password needs a new container.
 async fn connect() -> Result<History, End> {
     let history = match access()?.history().await {
-        Err(EtcdFailure::Auth(why)) => Err(Failure::Transient(format!("etcd refuses the login: {why}")))?,
+        Err(EtcdFailure::Auth(_, why)) => Err(Failure::Transient(format!("etcd refuses the login: {why}")))?,
         history => history?,
     };
     let version = history.status.version;

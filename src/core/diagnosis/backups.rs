@@ -24,3 +24,8 @@ pub fn failing_backups(all: &[BackupView]) -> Option<String> {
     let messages: Vec<String> = all.iter().filter_map(message).collect();
     (!messages.is_empty()).then(|| messages.join(". "))
 }
+
+/// Whether a message from [`failing_backups`] names a backup with this reason. The condition BackupsFailing stores only the message.
+pub fn names_backup_reason(message: &str, reason: Reason) -> bool {
+    message.contains(&format!(" says {reason}: "))
+}

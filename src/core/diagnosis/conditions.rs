@@ -69,8 +69,8 @@ pub(super) fn findings<'a>(
     conditions.iter().filter_map(finding).collect()
 }
 
-/// The cause that only the condition's message names. Conditions keep their released reasons for these causes, and the API server
-/// stores nothing else.
+/// The cause that only the condition's message names. The condition's reason names the symptom, such as `PodUnschedulable`, and a
+/// condition has no other field for the cause.
 fn cause_in_message(c: &Condition) -> Option<Reason> {
     let causes = [
         (UNBOUND, Reason::VolumeNotBound),

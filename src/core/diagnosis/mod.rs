@@ -7,7 +7,7 @@ mod backups;
 mod conditions;
 mod observed;
 
-pub use backups::{BackupView, failing_backups};
+pub use backups::{BackupView, failing_backups, names_backup_reason};
 pub use conditions::{ConditionType, problem, problem_of};
 pub use observed::{Expiry, OperatorState, Surroundings};
 
@@ -85,6 +85,7 @@ impl Finding {
             (Rank::Progress, _) => self.rank <= Rank::Refusal,
             (Rank::Symptom, _) if later.members.is_empty() => is_cause || self.rank == Rank::Symptom,
             (Rank::Symptom, _) => later.members.iter().all(|name| self.members.contains(name)),
+            // One condition may quote another as its cause.
             _ => !self.message.is_empty() && later.message.contains(&self.message),
         }
     }

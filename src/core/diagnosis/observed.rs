@@ -9,7 +9,7 @@ use crate::{
     reason::Reason,
     running::{Running, STUCK, may_have_quorum},
     situation::{ClusterSituation, MemberFacts},
-    status::{alarm, isolated, not_started, pod_cause, trouble_of, unbound},
+    status::{alarm, awaits_start, isolated, not_started, pod_cause, trouble_of, unbound_pvc},
     time::Time,
     topics::{halt::halts, maintenance::nospace, membership::pause, recovery::quorum_loss},
     view::{ObjectState, Owned, PodView, Presence, ServiceKind},
@@ -107,7 +107,7 @@ fn fault(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Option
     {
         return None;
     }
-    if let Some(warning) = around.warnings.get(name).filter(|_| not_started(m).is_some()) {
+    if let Some(warning) = around.warnings.get(name).filter(|_| awaits_start(m)) {
         message = format!("{message}. Kubernetes says: {warning}");
     }
     if let Some(error) = around.logged.get(name).filter(|_| reason == Reason::PodCrashLooping) {
@@ -115,7 +115,7 @@ fn fault(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Option
     }
     let cause = match reason {
         Reason::PodUnschedulable | Reason::PodCrashLooping => pod_cause(m).map(|(cause, _)| cause),
-        Reason::MemberNotStarted => unbound(m).map(|_| Reason::VolumeNotBound),
+        Reason::MemberNotStarted => unbound_pvc(m).map(|_| Reason::VolumeNotBound),
         _ => None,
     };
     Some(Finding::new(Rank::Fault, Severity::Warning, cause.unwrap_or(reason), message).about(name))
@@ -151,7 +151,7 @@ pub(super) fn others(s: &ClusterSituation, around: &Surroundings) -> Vec<Finding
         alarm(s).map(|(reason, message)| Finding::new(Rank::Fault, Severity::Outage, reason, message)),
     );
     // An observer may be older than the operator, and know fewer versions.
-    let own = halts(s).filter(|(reason, _)| *reason != Reason::InvalidSpec);
+    let own = halts(s).map(|halt| halt.notice(s)).filter(|(reason, _)| *reason != Reason::InvalidSpec);
     // It reads the EtcdMembers before etcd's list, so the operator may have added a learner in between.
     let grows = around.operator == OperatorState::Running && s.members.len() < s.cluster.replicas;
     for (reason, message) in own.filter(|(reason, _)| !(grows && *reason == Reason::UnexplainedMember)) {
@@ -206,7 +206,7 @@ fn no_quorum(s: &ClusterSituation) -> Option<Finding> {
         ),
         _ => (Reason::QuorumLost, format!("{running} of {voters} voters run, and a quorum needs {needed}")),
     };
-    let (reason, message) = pause::transition(s).unwrap_or((reason, message));
+    let (reason, message) = pause::transition(s).map_or((reason, message), pause::Transition::notice);
     Some(Finding::new(Rank::Symptom, Severity::Outage, reason, message))
 }
 

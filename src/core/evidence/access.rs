@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The weakest of what the members do.
-pub(crate) struct Access<'a> {
+pub(crate) struct EffectiveAccess<'a> {
     /// Whether etcd asks for a login.
     pub auth: bool,
     /// Whether a member takes clients without TLS.
@@ -21,13 +21,13 @@ pub(crate) struct Access<'a> {
     pub jwt_keys: Vec<(&'a MemberFacts, &'a str)>,
 }
 
-pub(crate) fn effective_access(s: &ClusterSituation) -> Access<'_> {
+pub(crate) fn effective_access(s: &ClusterSituation) -> EffectiveAccess<'_> {
     // A Pod may still be in the stage before that of its member.
     let before = || s.cluster.recorded.tls_pass.iter().map(|pass| &pass.from);
     let any =
         |has: fn(&MemberTls) -> bool| s.staying().map(|m| &m.member.blueprint.tls).chain(before()).any(has);
     let plain_clients = any(|tls| tls.stage(Port::Client) != Stage::Tls);
-    Access {
+    EffectiveAccess {
         auth: s.cluster.root.as_ref().is_some_and(|root| root.was_enabled),
         plain_clients,
         mutual: !s.members.is_empty() && !plain_clients && !any(|tls| !tls.mutual),

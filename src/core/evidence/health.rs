@@ -6,11 +6,13 @@
 use std::time::Duration;
 
 use crate::{
+    ids::MemberName,
     links::{Link, LinkState},
     record::{BrokenLink, LastGood},
     running::{is_up, is_up_to_date, predates_metadata},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
+    view::PodFailure,
 };
 
 /// How long a link may stay down after one of its ends has started. DNS caches may not know the new address for 30 s.
@@ -20,7 +22,7 @@ pub(crate) const LINK_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECTING: Duration = Duration::from_secs(2);
 
 /// The link from one serving voter to another.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Direction<'a> {
     pub from: &'a MemberFacts,
     pub to: &'a MemberFacts,
@@ -138,10 +140,29 @@ pub(crate) fn broken_anyway(s: &ClusterSituation, good: &LastGood) -> Vec<Broken
     })
 }
 
+/// Why a member is not healthy.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unhealthy<'a> {
+    #[error("member {0} does not serve")]
+    NotServing(&'a MemberName),
+    #[error("the Pod of member {0} waits for a readiness gate, such as a load balancer's")]
+    Gated(&'a MemberName),
+    #[error("member {0}: {1}")]
+    Sidecar(&'a MemberName, UnreadyContainer<'a>),
+    #[error("{}", .0.message())]
+    LinkBroken(Direction<'a>),
+    /// After a restart, the peers take some seconds to connect again.
+    #[error("member {} has not connected to member {} yet", .0.from.member.name, .0.to.member.name)]
+    Connecting(Direction<'a>),
+    /// This member, or the other end of one of its links, has yet to serve for `minReadySeconds`.
+    #[error("member {name} has not been healthy for {} s yet", .min_ready.as_secs())]
+    Young { name: &'a MemberName, min_ready: Duration },
+}
+
 /// Why the member has not been healthy for `minReadySeconds`. None if it has.
 ///
 /// A link that stays down counts only if a rollback could mend it. Otherwise the rollout may be its cure.
-pub(crate) fn unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+pub(crate) fn unhealthy<'a>(s: &'a ClusterSituation, m: &'a MemberFacts) -> Option<Unhealthy<'a>> {
     unhealthy_without(s, m, |_| false)
 }
 
@@ -150,27 +171,22 @@ pub(crate) fn unhealthy_without<'a>(
     s: &'a ClusterSituation,
     m: &'a MemberFacts,
     without: impl Fn(&Direction<'_>) -> bool,
-) -> Option<String> {
+) -> Option<Unhealthy<'a>> {
     let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
-    let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
+    let Some(since) = serving_since(m) else { return Some(Unhealthy::NotServing(name)) };
     if m.pod.present().is_some_and(|pod| pod.gated) {
-        return Some(format!(
-            "the Pod of member {name} waits for a readiness gate, such as a load balancer's"
-        ));
+        return Some(Unhealthy::Gated(name));
     }
-    if let Some(why) = unready_sidecar(m).filter(|_| has_left_good(s, m)) {
-        return Some(format!("member {name}: {why}"));
+    if let Some(container) = unready_sidecar(m).filter(|_| has_left_good(s, m)) {
+        return Some(Unhealthy::Sidecar(name, container));
     }
     let good = fallback(s);
     let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.is_down_for(LINK_TIMEOUT));
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
     if let Some(link) = links().find(Direction::is_down) {
-        // After a restart, the peers take some seconds to connect again.
         let is_broken = link.is_down_for(LINK_TIMEOUT) || link.is_in(&s.cluster.recorded.broken_links);
-        let (from, to) = (&link.from.member.name, &link.to.member.name);
-        let connecting = || format!("member {from} has not connected to member {to} yet");
-        return Some(if is_broken { link.message() } else { connecting() });
+        return Some(if is_broken { Unhealthy::LinkBroken(link) } else { Unhealthy::Connecting(link) });
     }
     // Metrics that cannot be read must not block a rollout for good.
     let is_young = |link: &Direction<'_>| match link.read() {
@@ -182,7 +198,7 @@ pub(crate) fn unhealthy_without<'a>(
         if link.from.serving_since > link.to.serving_since { link.from } else { link.to }
     };
     let young = if s.now.since(since) < min_ready { m } else { later_end(links().find(is_young)?) };
-    Some(format!("member {} has not been healthy for {} s yet", young.member.name, min_ready.as_secs()))
+    Some(Unhealthy::Young { name: &young.member.name, min_ready })
 }
 
 fn runs_with(m: &MemberFacts, good: &LastGood) -> bool {
@@ -205,18 +221,21 @@ pub(crate) fn has_new_metadata(s: &ClusterSituation, m: &MemberFacts) -> bool {
     good.is_some_and(|good| good.blueprint.metadata != m.member.blueprint.metadata)
 }
 
-/// Names the injected container that keeps the member's Pod from being Ready, and so out of the Services.
-pub(crate) fn unready_injected(m: &MemberFacts) -> Option<String> {
-    let (name, _) = m.pod.present()?.awaits_injected.as_ref()?;
-    Some(
-        m.trouble().map_or_else(
-            || format!("injected container {name} is not Ready"),
-            |why| why.message().to_owned(),
-        ),
-    )
+/// An injected container that keeps its Pod from being Ready, and so out of the Services.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnreadyContainer<'a> {
+    #[error("{}", .0.message())]
+    Failing(&'a PodFailure),
+    #[error("injected container {0} is not Ready")]
+    NotReady(&'a str),
 }
 
-/// How long that has been so, while etcd has served or come no closer to it.
+pub(crate) fn unready_injected(m: &MemberFacts) -> Option<UnreadyContainer<'_>> {
+    let (name, _) = m.pod.present()?.awaits_injected.as_ref()?;
+    Some(m.trouble().map_or(UnreadyContainer::NotReady(name), UnreadyContainer::Failing))
+}
+
+/// How long an injected container has been unready, while etcd has served or come no closer to it.
 pub(crate) fn injected_unready_for(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     let unready = m.pod.present().and_then(|pod| Some(pod.awaits_injected.as_ref()?.1));
     let seen = unready.zip(m.serving_since.or(m.no_progress_since));
@@ -224,7 +243,7 @@ pub(crate) fn injected_unready_for(s: &ClusterSituation, m: &MemberFacts) -> Dur
 }
 
 /// Like [`unready_injected`], if etcd serves beside that container.
-pub(crate) fn unready_sidecar(m: &MemberFacts) -> Option<String> {
+pub(crate) fn unready_sidecar(m: &MemberFacts) -> Option<UnreadyContainer<'_>> {
     unready_injected(m).filter(|_| m.probe.serves())
 }
 

@@ -118,6 +118,7 @@ pub(crate) fn fatal_exit(m: &MemberFacts) -> Option<Reason> {
         | PodFailure::ImagePull(_)
         | PodFailure::ImageNotFound(_)
         | PodFailure::CannotStart(_)
+        | PodFailure::Misconfigured(_)
         | PodFailure::Restore(_) => None,
     }
 }

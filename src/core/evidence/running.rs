@@ -114,7 +114,10 @@ pub(crate) fn has_settings(m: &MemberFacts, blueprint: &Blueprint) -> bool {
 /// Whether etcd has started in the member's Pod and has not exited.
 pub(crate) fn is_up(m: &MemberFacts) -> bool {
     // An injected container may fail beside it.
-    let runs = |pod: &PodView| pod.started && matches!(pod.trouble, None | Some(PodFailure::CannotStart(_)));
+    let runs = |pod: &PodView| {
+        pod.started
+            && matches!(pod.trouble, None | Some(PodFailure::CannotStart(_) | PodFailure::Misconfigured(_)))
+    };
     m.pod.present().is_some_and(runs) && m.stranded.is_none()
 }
 

@@ -88,7 +88,7 @@ fn patience(s: &ClusterSituation) -> Duration {
 
 fn pending(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<String> {
     let stalled = stalled_for(s, m);
-    let injected = unready_injected(m);
+    let injected = unready_injected(m).map(|container| container.to_string());
     let why = injected
         .as_deref()
         .or(pod.trouble.as_ref().map(PodFailure::message))
@@ -160,5 +160,5 @@ fn broken_link(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
 /// If labels or annotations have been edited since, the member's next Pod is tried first.
 fn broken_sidecar(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     let counts = || injected_unready_for(s, m) >= patience(s) && has_left_good(s, m) && !predates_metadata(m);
-    unready_sidecar(m).filter(|_| counts())
+    unready_sidecar(m).filter(|_| counts()).map(|container| container.to_string())
 }

@@ -103,6 +103,24 @@ pub fn cause(message: &str) -> Cause {
     patterns.find(|(pattern, _)| message.contains(pattern)).map_or(Cause::Unknown, |(_, cause)| *cause)
 }
 
+/// Whether etcd, without data, reached none of its peers.
+pub(crate) fn reaches_no_peer(message: &str) -> bool {
+    message.contains("cannot fetch cluster info")
+}
+
+/// Whether etcd could not join because the cluster version, or a downgrade that is enabled, excludes its version.
+pub(crate) fn is_incompatible(message: &str) -> bool {
+    message.contains("incompatible with current running cluster")
+}
+
+/// The operating system's error for a full volume.
+pub const NO_SPACE: &str = "no space left on device";
+
+/// Whether etcd found its volume full.
+pub fn is_volume_full(message: &str) -> bool {
+    message.contains(NO_SPACE)
+}
+
 /// The error of the operating system that this output mentions.
 pub fn system_error(output: &str) -> Option<&'static str> {
     SYSTEM_ERRORS.iter().map(|(error, _)| *error).find(|error| output.contains(error))

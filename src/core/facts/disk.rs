@@ -2,6 +2,8 @@
 //!
 //! A full disk crashes etcd, on all members at about the same time. A full quota only stops writes.
 
+use std::fmt;
+
 /// Bytes of one MiB.
 pub const MIB: u64 = 1 << 20;
 /// What a database file may take beyond its quota: bbolt grows it 16 MiB ahead, and etcd compares the quota with the size at the
@@ -121,18 +123,31 @@ pub(crate) fn room_for_copy(volume: u64, wal: u64, file: u64) -> u64 {
     if enforced { volume.saturating_sub(file.saturating_add(wal)).max(UNPURGED) } else { u64::MAX }
 }
 
-/// Why a defragmentation would fill a volume: etcd writes a `copy` of the bytes in use beside the database `file`. None if
-/// the copy fits. etcd does not report its disk usage, so this is an estimate.
-pub fn no_room_to_defragment(volume: u64, wal: u64, file: u64, copy: u64) -> Option<String> {
-    let needed = file.saturating_add(copy).saturating_add(wal);
-    (copy > room_for_copy(volume, wal, file)).then(|| {
-        format!(
+/// A defragmentation that would fill a volume: etcd writes a `copy` of the bytes in use beside the database `file`.
+#[derive(Debug)]
+pub struct NoRoom {
+    volume: u64,
+    wal: u64,
+    file: u64,
+    copy: u64,
+}
+
+impl fmt::Display for NoRoom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let needed = self.file.saturating_add(self.copy).saturating_add(self.wal);
+        write!(
+            f,
             "its volume of {} MiB has no room for a copy of the {} MiB in use beside the database file ({} MiB) and etcd's WAL (up to {} MiB). Raise storage.size to {}Mi or more",
-            volume / MIB,
-            copy / MIB,
-            file / MIB,
-            wal / MIB,
-            (needed.div_ceil(MIB) * 10).div_ceil(9),
+            self.volume / MIB,
+            self.copy / MIB,
+            self.file / MIB,
+            self.wal / MIB,
+            (needed.div_ceil(MIB) * 10).div_ceil(9)
         )
-    })
+    }
+}
+
+/// None if the copy fits. etcd does not report its disk usage, so this is an estimate.
+pub fn no_room_to_defragment(volume: u64, wal: u64, file: u64, copy: u64) -> Option<NoRoom> {
+    (copy > room_for_copy(volume, wal, file)).then_some(NoRoom { volume, wal, file, copy })
 }

@@ -326,6 +326,21 @@ pub const fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
+/// Why authentication failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuthCause {
+    /// Authentication is not enabled, so there is no login.
+    Disabled,
+    /// The password is wrong, or the user of a login is unknown.
+    WrongPassword,
+    /// The user was created without a password.
+    NoPassword,
+    /// The call, or the CN of its client certificate, names no user.
+    UnknownUser,
+    /// Any other cause, such as a stale token or a missing permission.
+    Other,
+}
+
 /// A failed call to etcd, classified by whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EtcdFailure {
@@ -339,8 +354,8 @@ pub enum EtcdFailure {
     #[error("no connection: {0}")]
     Unreachable(String),
     /// etcd rejected the credentials or the token, and did not apply the request.
-    #[error("authentication failed: {0}")]
-    Auth(String),
+    #[error("authentication failed: {1}")]
+    Auth(AuthCause, String),
     /// The TLS handshake failed, so the request was never sent: a wrong SAN, an untrusted CA or a missing client
     /// certificate.
     #[error("TLS failed: {0}")]
@@ -392,6 +407,18 @@ pub enum Refusal {
     /// A CORRUPT alarm is raised.
     #[error("the cluster has a CORRUPT alarm")]
     Corrupt,
+    /// The revision is compacted.
+    #[error("mvcc: required revision has been compacted")]
+    Compacted,
+    /// A user with this name exists.
+    #[error("user name already exists")]
+    UserExists,
+    /// A role with this name exists.
+    #[error("role name already exists")]
+    RoleExists,
+    /// There is no downgrade to cancel. Only 3.5 refuses that.
+    #[error("no inflight downgrade job")]
+    NoDowngrade,
     /// Any other definite refusal, with etcd's message.
     #[error("{0}")]
     Other(String),

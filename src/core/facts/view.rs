@@ -495,6 +495,8 @@ pub enum PodFailure {
     /// The kubelet cannot create the container or mount its volumes. Holds the kubelet's message. Or an injected container
     /// fails, and the message names it. etcd may serve beside such a sidecar.
     CannotStart(String),
+    /// Like [`PodFailure::CannotStart`], but the container's configuration is at fault, so every kubelet would refuse it.
+    Misconfigured(String),
     /// The container was OOM-killed.
     OutOfMemory,
     /// etcd keeps crashing. Holds its termination message.
@@ -509,7 +511,7 @@ impl PodFailure {
         match self {
             PodFailure::Unschedulable(_) => Reason::PodUnschedulable,
             PodFailure::ImagePull(_) | PodFailure::ImageNotFound(_) => Reason::ImagePullFailed,
-            PodFailure::CannotStart(_) => Reason::PodCannotStart,
+            PodFailure::CannotStart(_) | PodFailure::Misconfigured(_) => Reason::PodCannotStart,
             PodFailure::OutOfMemory => Reason::PodOutOfMemory,
             PodFailure::CrashLooping(_) => Reason::PodCrashLooping,
             PodFailure::Restore(_) => Reason::RestoreFailed,
@@ -531,6 +533,7 @@ impl PodFailure {
                 | PodFailure::ImagePull(_)
                 | PodFailure::ImageNotFound(_)
                 | PodFailure::CannotStart(_)
+                | PodFailure::Misconfigured(_)
         )
     }
 
@@ -541,6 +544,7 @@ impl PodFailure {
             | PodFailure::ImagePull(message)
             | PodFailure::ImageNotFound(message)
             | PodFailure::CannotStart(message)
+            | PodFailure::Misconfigured(message)
             | PodFailure::CrashLooping(message)
             | PodFailure::Restore(message) => message,
             PodFailure::OutOfMemory => {

@@ -84,7 +84,7 @@ impl Calls {
             Err(
                 EtcdFailure::Unreachable(_)
                 | EtcdFailure::Tls(_)
-                | EtcdFailure::Auth(_)
+                | EtcdFailure::Auth(..)
                 | EtcdFailure::WrongPeer(_),
             ) => wait(Reason::AwaitingQuorum, Duration::from_secs(1)),
         }
@@ -108,9 +108,13 @@ impl Calls {
             Refusal::LearnerAsked | Refusal::BadLeaderTransferee | Refusal::NotLeader => {
                 wait(Reason::AwaitingQuorum, Duration::from_secs(1))
             }
-            Refusal::NoSpace | Refusal::Corrupt | Refusal::Other(_) => {
-                wait(Reason::UnhealthyCluster, Duration::from_secs(5))
-            }
+            Refusal::NoSpace
+            | Refusal::Corrupt
+            | Refusal::Compacted
+            | Refusal::UserExists
+            | Refusal::RoleExists
+            | Refusal::NoDowngrade
+            | Refusal::Other(_) => wait(Reason::UnhealthyCluster, Duration::from_secs(5)),
         }
     }
 }

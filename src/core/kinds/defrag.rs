@@ -19,7 +19,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     topics::{
-        halt::halt_reason,
+        halt::{Halt, halts, is_halted},
         maintenance::{
             compaction,
             nospace::{self, NospaceStep},
@@ -373,7 +373,7 @@ fn ask(m: &MemberFacts, threshold: DefragThreshold, of: Option<Uid>) -> DefragAc
 
 /// The next step against the alarm. It comes before every EtcdDefrag, because no client can write.
 fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragAction> {
-    let stopped = halt_reason(s).is_some() || quorum_loss::active(s).is_some();
+    let stopped = is_halted(s) || quorum_loss::active(s).is_some();
     let busy = s.members.iter().any(|m| m.defragmenting);
     if stopped || busy || s.cluster.deleting || s.now < memory.not_before {
         return None;
@@ -404,7 +404,7 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
 fn before_alarm(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragAction> {
     let has_begun = !memory.had_turn.is_empty();
     let is_due = (s.compaction == Compaction::Scattered || has_begun) && !s.has_alarm(Alarm::NoSpace);
-    let quota = compaction::limits(s).filter(|_| is_due && waits(s).is_none())?.quota;
+    let quota = compaction::limits(s).filter(|_| is_due && obstacle(s).is_none())?.quota;
     let remaining = s.voters().filter(|m| s.is_leader(m) || !memory.had_turn.contains(&m.member.name));
     let m = remaining.min_by_key(|m| (s.is_leader(m), &m.member.name))?;
     let is_held = memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m));
@@ -462,7 +462,7 @@ fn progress_of<'a>(
         );
         return report(Phase::Complete, Reason::Defragmented, message);
     }
-    if let Some((reason, message)) = waits(s) {
+    if let Some((reason, message)) = obstacle(s).map(|obstacle| obstacle.notice(s)) {
         return report(phase, reason, message);
     }
     let next = remaining.min_by_key(|m| (s.is_leader(m), m.member.created, m.member.name.clone()));
@@ -528,33 +528,61 @@ fn changes(reason: Reason) -> String {
 }
 
 /// Why no member can be defragmented now.
-fn waits(s: &ClusterSituation) -> Option<(Reason, String)> {
+enum Obstacle<'a> {
+    NotFormed,
+    Paused,
+    Snapshot(&'a str),
+    Halt(Halt<'a>),
+    Change(Reason),
+    VoterDown(&'a MemberName),
+}
+
+impl Obstacle<'_> {
+    fn notice(self, s: &ClusterSituation) -> (Reason, String) {
+        match self {
+            Self::NotFormed => {
+                (Reason::NotFormed, "the cluster has not formed. Defragmentation waits for it".into())
+            }
+            Self::Paused => (
+                Reason::Paused,
+                "the cluster is scaled to zero. Defragmentation starts after you raise replicas".into(),
+            ),
+            Self::Snapshot(snapshot) => (
+                Reason::SnapshotRunning,
+                format!("EtcdSnapshot {snapshot} is being taken. Defragmentation starts after the snapshot"),
+            ),
+            Self::Halt(halt) => halt.notice(s),
+            Self::Change(reason) => (reason, changes(reason)),
+            Self::VoterDown(name) => (
+                Reason::VoterNotServing,
+                format!("member {name} does not serve. Defragmentation starts when all members serve"),
+            ),
+        }
+    }
+}
+
+fn obstacle(s: &ClusterSituation) -> Option<Obstacle<'_>> {
     if !s.is_formed() {
-        return Some((Reason::NotFormed, "the cluster has not formed. Defragmentation waits for it".into()));
+        return Some(Obstacle::NotFormed);
     }
     if pause::is_paused(s) {
-        let message = "the cluster is scaled to zero. Defragmentation starts after you raise replicas";
-        return Some((Reason::Paused, message.into()));
+        return Some(Obstacle::Paused);
     }
     if let Some(snapshot) = &s.snapshot {
-        let message =
-            format!("EtcdSnapshot {snapshot} is being taken. Defragmentation starts after the snapshot");
-        return Some((Reason::SnapshotRunning, message));
+        return Some(Obstacle::Snapshot(snapshot));
     }
-    if let Some(halt) = halt_reason(s) {
-        return Some(halt);
+    if let Some(halt) = halts(s).next() {
+        return Some(Obstacle::Halt(halt));
     }
     match cluster::next(s) {
         // Reported below, with a name.
         ClusterDecision::Wait(Wait::MembersUnhealthy | Wait::NotKnownYet | Wait::InProgress) => {}
         // Authentication that cannot be enabled yet changes no member.
         ClusterDecision::Wait(Wait::AuthCredentialsUnusable) => {}
-        ClusterDecision::Wait(wait) => return Some((wait.reason(), changes(wait.reason()))),
+        ClusterDecision::Wait(wait) => return Some(Obstacle::Change(wait.reason())),
         _ => {}
     }
     let is_probed = |m: &MemberFacts| !matches!(m.probe, Probe::Unknown { .. });
     let down = |m: &&MemberFacts| s.is_voter(m) && (m.is_down() || (is_probed(m) && !m.probe.serves()));
-    let name = &s.members.iter().find(down)?.member.name;
-    let message = format!("member {name} does not serve. Defragmentation starts when all members serve");
-    Some((Reason::VoterNotServing, message))
+    s.members.iter().find(down).map(|m| Obstacle::VoterDown(&m.member.name))
 }

@@ -36,7 +36,7 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
             Reason::PrefixRestoreFailed,
             "the PersistentVolumeClaim in source.pvc holds the data of a member. Create the EtcdPrefixRestore again with another PVC",
         ),
-        Cause::Refused(why) if why.starts_with(EXPIRED) => report(Reason::RequestExpired, why),
+        Cause::ExpiredInAgent(why) => report(Reason::RequestExpired, why),
         Cause::Refused(why) => report(Reason::PrefixRestoreFailed, why),
         Cause::NodeLost | Cause::OutOfAttempts { node_lost: true, .. } => (
             Reason::PrefixRestoreFailed,

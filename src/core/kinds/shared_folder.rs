@@ -38,8 +38,8 @@ fn lifetimes(bases: &[Base], recorded: &[Span]) -> Vec<Lifetime> {
     all.into_values().collect()
 }
 
-/// The clusters that `target` may mean, oldest first.
-pub fn candidates(bases: &[Base], recorded: &[Span], target: Target) -> Vec<Lifetime> {
+/// The clusters in the folder that may be the source of a restore to `target`, oldest first.
+pub fn find_source_clusters(bases: &[Base], recorded: &[Span], target: Target) -> Vec<Lifetime> {
     let snapshots = |cluster: ClusterId| bases.iter().filter(move |base| base.cluster == Some(cluster));
     let spans = |cluster: ClusterId| recorded.iter().filter(move |span| span.cluster == cluster);
     let mut all = lifetimes(bases, recorded);
@@ -100,7 +100,7 @@ mod tests {
     fn meant(from: i64, to: i64, target: Target) -> Vec<u64> {
         let bases = [base(100), base(520), Base { cluster: Some(ClusterId(2)), ..base(from) }];
         let recorded = [span(100, 480), span(520, 1_000), Span { cluster: ClusterId(2), ..span(from, to) }];
-        candidates(&bases, &recorded, target).iter().map(|one| one.cluster.0).collect()
+        find_source_clusters(&bases, &recorded, target).iter().map(|one| one.cluster.0).collect()
     }
 
     #[test]
@@ -119,7 +119,7 @@ mod tests {
         // The second looks like a drill in an older EtcdCluster that has outlived production.
         for (to, expected) in [(9_000, &[1, 2][..]), (600, &[1, 2]), (500, &[1])] {
             let recorded = [span(520, 1_000), Span { cluster: ClusterId(2), ..span(400, to) }];
-            let found = candidates(&bases, &recorded, Target::Latest);
+            let found = find_source_clusters(&bases, &recorded, Target::Latest);
             assert_eq!(Vec::from_iter(found.iter().map(|one| one.cluster.0)), expected);
         }
     }
@@ -137,7 +137,7 @@ mod tests {
         let clusters = |origin: Option<u32>, time: i64| {
             let ours = |time| Base { origin: Some(1), ..base(time) };
             let later = Base { cluster: Some(ClusterId(2)), origin, ..base(time) };
-            candidates(&[ours(100), ours(200), later], &[], Target::Latest).len()
+            find_source_clusters(&[ours(100), ours(200), later], &[], Target::Latest).len()
         };
         assert_eq!([clusters(Some(2), 250), clusters(Some(2), 310)], [2, 1]);
         assert_eq!([clusters(Some(1), 250), clusters(None, 250)], [1, 1], "a successor");

@@ -74,6 +74,10 @@ pub struct AgentView {
     pub attempts: u32,
     /// The termination message of its last exit.
     pub last_failure: Option<TerminationMessage>,
+    /// Whether that message says that the agent got no snapshot from etcd.
+    pub cut_off: bool,
+    /// Whether that message says that the restore expired before it could begin.
+    pub expired: bool,
     /// What keeps it from running.
     pub trouble: Option<PodFailure>,
     /// Its deletion timestamp. None if it is not being deleted.
@@ -105,8 +109,7 @@ impl AgentView {
     /// Whether the next attempt runs with the cluster's label. The Go operator's snapshot Pod has it, and NetworkPolicies select it.
     /// But it also puts the Pod under the members' egress rules and into the headless Service, so only every other attempt tries it.
     pub fn tries_cluster_label(&self) -> bool {
-        let is_cut_off = matches!(&self.last_failure, Some(TerminationMessage::Failed(why)) if why.starts_with(CANNOT_READ));
-        is_cut_off && self.attempts % 2 == 1
+        self.cut_off && self.attempts % 2 == 1
     }
 
     /// Whether the Pod is to be force-deleted.
@@ -117,14 +120,21 @@ impl AgentView {
     /// What keeps the Pod from running. The kubelet reports a volume that does not attach only in Events, so a slow start
     /// counts too.
     pub fn obstacle(&self, now: Time) -> Option<PodFailure> {
-        self.trouble.clone().filter(|_| self.normal_until().is_none_or(|until| until <= now)).or_else(|| {
-            let pending = self.pending.as_ref().filter(|pending| now >= pending.since + HELPER_SLOW)?;
+        self.lasting_trouble(now).cloned().or_else(|| {
             Some(PodFailure::CannotStart(format!(
                 "the Pod has not started within {} minutes: it waits for {}. See the Pod's events",
                 HELPER_SLOW.as_secs() / 60,
-                pending.waits_for
+                self.slow_start(now)?.waits_for
             )))
         })
+    }
+
+    fn lasting_trouble(&self, now: Time) -> Option<&PodFailure> {
+        self.trouble.as_ref().filter(|_| self.normal_until().is_none_or(|until| until <= now))
+    }
+
+    fn slow_start(&self, now: Time) -> Option<&Pending> {
+        self.pending.as_ref().filter(|pending| now >= pending.since + HELPER_SLOW)
     }
 
     fn normal_until(&self) -> Option<Time> {
@@ -133,8 +143,9 @@ impl AgentView {
 
     /// Whether the Pod fails, and was built before a spec change that may fix it.
     pub fn misses_correction(&self, now: Time) -> bool {
-        let fails =
-            matches!(self.last_failure, Some(TerminationMessage::Failed(_))) || self.obstacle(now).is_some();
+        let fails = matches!(self.last_failure, Some(TerminationMessage::Failed(_)))
+            || self.lasting_trouble(now).is_some()
+            || self.slow_start(now).is_some();
         self.outdated && fails && !self.running
     }
 
@@ -202,6 +213,8 @@ pub enum Cause {
     Succeeded,
     /// The agent failed with this message, and every further attempt would.
     Refused(String),
+    /// The agent found the restore expired, and says so in this message.
+    ExpiredInAgent(String),
     /// The last attempt has failed.
     OutOfAttempts {
         /// The agent's last message.
@@ -228,6 +241,7 @@ impl Cause {
             | Cause::VolumeOfMember
             | Cause::FromBackup
             | Cause::Refused(_)
+            | Cause::ExpiredInAgent(_)
             | Cause::OutOfAttempts { .. }
             | Cause::Expired(_)
             | Cause::NodeLost => Phase::Failed,
@@ -272,6 +286,7 @@ pub fn next(snapshot: &SnapshotView, now: Time) -> SnapshotDecision {
     let node_lost = pod.given_up().is_some_and(|at| at <= now);
     SnapshotDecision::SetStatus(match &pod.last_failure {
         Some(TerminationMessage::Stored) => Cause::Succeeded,
+        Some(TerminationMessage::Refused(why)) if pod.expired => Cause::ExpiredInAgent(why.clone()),
         Some(TerminationMessage::Refused(why)) => Cause::Refused(why.clone()),
         // A running attempt may still succeed.
         Some(TerminationMessage::Failed(why)) if pod.attempts >= MAX_ATTEMPTS && !pod.running => {
@@ -307,7 +322,7 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
     let report = |reason, message: &str| (reason, message.to_owned());
     match cause {
         Cause::Succeeded => report(Reason::SnapshotStored, "the snapshot is stored and verified"),
-        Cause::Refused(why) => report(Reason::SnapshotRefused, why),
+        Cause::Refused(why) | Cause::ExpiredInAgent(why) => report(Reason::SnapshotRefused, why),
         Cause::OutOfAttempts { why, .. } => {
             (Reason::SnapshotFailed, format!("{MAX_ATTEMPTS} attempts failed, the last one because {why}"))
         }

@@ -386,8 +386,8 @@ pub fn unrecorded_sparing(schedule: &ScheduleView, now: Time) -> Option<(&str, O
     begins.or_else(ends).map(|snapshot| (snapshot.name.as_str(), snapshot.former.then_some(now)))
 }
 
-/// The last scheduled time that has passed, given that `first` has. A binary search, so that a year of missed minutes costs
-/// little more than an hour of them.
+/// The last tick of the cron schedule up to `now`. `first` is a tick that has passed. A binary search, so that a year of missed
+/// ticks costs little more than an hour of them.
 pub(crate) fn latest(first: Time, now: Time, after: Cron<'_>) -> Time {
     let (mut found, mut end) = (first, now.0);
     // None is due between `end` and `now`.

@@ -23,7 +23,7 @@ use crate::{
     },
     time::Time,
     topics::{
-        halt::halt_reason,
+        halt::halts,
         leadership,
         membership::{
             pause::stops_members,
@@ -225,7 +225,7 @@ impl ClusterMemory {
             (Presence::Present(cluster), _) if cluster.deleting => Owner::Gone,
             (Presence::Present(cluster), Some(situation)) => Owner::Present {
                 cluster_id: cluster.recorded.cluster_id,
-                halt_reason: halt_reason(situation).map(|(reason, _)| reason),
+                halt_reason: halts(situation).next().map(|halt| halt.reason()),
             },
             _ => Owner::Unknown,
         };

@@ -136,7 +136,8 @@ impl MemberTimers {
                 && observed.member.initial_cluster.is_empty()
         };
         self.progress = observed.pod.present().filter(|pod| is_awaited && !awaits_guard(pod)).map(|pod| {
-            let has_image = matches!(pod.trouble, Some(PodFailure::CannotStart(_)));
+            let has_image =
+                matches!(pod.trouble, Some(PodFailure::CannotStart(_) | PodFailure::Misconfigured(_)));
             let stages = [
                 pod.node.is_some(),
                 pod.ip.is_some(),

@@ -35,7 +35,7 @@ use crate::{
     topics::{
         auth::{self, jwt_key, root_password},
         clients,
-        halt::halt_reason,
+        halt::{halt_reason, is_halted},
         maintenance::nospace,
         membership::{adoption, bootstrap, pause},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
@@ -51,8 +51,8 @@ pub use member::member_trouble;
 pub use metrics::{ClusterGauges, Health, Move, Role};
 pub use provisional::{PROVISIONAL_FOR, is_provisional};
 pub use rollout::{running_versions, updated_members};
-pub use stuck::{NO_SPACE, stuck_in};
-pub(crate) use stuck::{UNBOUND, not_started, unbound};
+pub use stuck::stuck_in;
+pub(crate) use stuck::{UNBOUND, awaits_start, not_started, unbound_pvc};
 pub(crate) use trouble::{ISOLATED, REACHES_NO_PEER, alarm, isolated, pod_cause, trouble_of};
 
 /// The computed status of an EtcdCluster.
@@ -130,7 +130,7 @@ pub fn report(s: &ClusterSituation) -> Report {
 pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
     // The version and the TLS stage follow in the write that records a pause or its end.
     let good = turn(s, || Some(target::resolve(s)?.target.blueprint));
-    let Some(good) = good.filter(|_| halt_reason(s).is_none()) else { return report_as_recorded(s) };
+    let Some(good) = good.filter(|_| !is_halted(s)) else { return report_as_recorded(s) };
     let mut turned = s.clone();
     turned.cluster.recorded.last_good = Some(good);
     report_as_recorded(&turned)
@@ -217,7 +217,8 @@ fn paused(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 /// The members stop or start, because replicas was set to zero or raised from it.
 fn pauses_or_resumes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    pause::transition(case.s).filter(|_| case.halt.is_none() && trouble::trouble(case.s).is_none())
+    let transition = pause::transition(case.s)?;
+    (case.halt.is_none() && trouble::trouble(case.s).is_none()).then(|| transition.notice())
 }
 
 /// `etcd-migrate` is still handing the members over, so what is missing proves nothing.

@@ -99,6 +99,10 @@ fn held_for(case: &StatusInput<'_>, reasons: &[Reason]) -> Option<ReasonMessage>
     case.held.iter().find(|(reason, _)| reasons.contains(reason)).cloned()
 }
 
+fn is_held_for(case: &StatusInput<'_>, reasons: &[Reason]) -> bool {
+    case.held.iter().any(|(reason, _)| reasons.contains(reason))
+}
+
 /// A part of the spec that a user must correct, or that waits for a user.
 fn refused(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let probed = ready(case.s).is_some() || upgrade::waits_for(case.s).is_some();
@@ -112,15 +116,14 @@ fn pre_upgrade_snapshot(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn storage_waits_for_resume(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let waits =
-        held_for(case, &[Reason::StorageChanged]).is_some() || volume_replacement::message(case.s).is_some();
+    let waits = is_held_for(case, &[Reason::StorageChanged]) || volume_replacement::has_members_left(case.s);
     let (reason, message) = paused(case).filter(|_| waits)?;
     Some((reason, format!("{message}. The storage change starts afterwards")))
 }
 
 /// Right after the operator starts, the previous condition may still be true.
 fn held_until_probed(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let is_refused = held_for(case, &[Reason::StorageChangeRefused, Reason::QuotaChangeRefused]).is_some();
+    let is_refused = is_held_for(case, &[Reason::StorageChangeRefused, Reason::QuotaChangeRefused]);
     (!case.held.is_empty() && !is_refused && ready(case.s).is_none()).then(not_probed)
 }
 
@@ -165,7 +168,7 @@ fn tls_changes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 /// Until then, the cluster must not look safe to delete.
 fn retaining(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let object = case.s.cluster.unretained.as_ref().filter(|_| settled(case).is_some())?;
+    let object = case.s.cluster.unretained.as_ref().filter(|_| is_settled(case))?;
     let message = format!(
         "{object} still has an owner, and would be deleted with the cluster. The operator removes the owner"
     );
@@ -185,14 +188,19 @@ fn configuring_service(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let enables_auth = is_auth_enabled(case.s) && cluster.root.as_ref().is_some_and(|root| !root.was_enabled);
     let is_next = cluster.client_service_waits && (enables_auth || *case.record != cluster.recorded);
     let is_due = (cluster.client_service_differs || is_next) && case.s.refused.is_none();
-    (is_due && settled(case).is_some())
+    (is_due && is_settled(case))
         .then(|| (Reason::InProgress, "applying spec.clientService to the client Service".into()))
 }
 
-fn settled(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let settled = is_target_current(case) && case.next == ClusterDecision::Settled;
+fn is_settled(case: &StatusInput<'_>) -> bool {
     // The deadline stays while a volume grows.
-    (settled && case.record.progress_deadline.is_none()).then(|| (Reason::Reconciled, settled_message(case)))
+    is_target_current(case)
+        && case.next == ClusterDecision::Settled
+        && case.record.progress_deadline.is_none()
+}
+
+fn settled(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    is_settled(case).then(|| (Reason::Reconciled, settled_message(case)))
 }
 
 /// Everything else is done, but authentication cannot be turned on.
@@ -310,8 +318,8 @@ fn step(case: &StatusInput<'_>) -> String {
         return with_held_step(case, message);
     }
     let waits = case.next == ClusterDecision::Wait(Wait::RollingUpdate) && case.s.restarting().is_none();
-    if let Some(message) = waits.then(|| plan::held(case.s).or_else(|| rollback::unproved(case.s))).flatten()
-    {
+    let unproved = || rollback::unproved(case.s).map(|why| why.to_string());
+    if let Some(message) = waits.then(|| plan::held(case.s).or_else(unproved)).flatten() {
         return message;
     }
     match case.s.restarting() {

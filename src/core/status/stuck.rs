@@ -8,16 +8,14 @@ use crate::{
     reason::Reason,
     running::time_to_load,
     situation::{ClusterSituation, MemberFacts},
+    termination_message::is_volume_full,
     topics::{recovery::expiry, resources::pdb, window},
-    view::PodView,
+    view::{PodView, PvcView},
     volume::provisioning_left,
 };
 
 /// A member joins within seconds. DNS and the kubelet's backoff can add some tens.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
-
-/// The operating system's error for a full volume.
-pub const NO_SPACE: &str = "no space left on device";
 
 /// The seeds and learners that have a Pod, each with the time since its last progress.
 fn waiting(s: &ClusterSituation) -> impl Iterator<Item = (&MemberFacts, &PodView, Duration)> {
@@ -61,9 +59,14 @@ const NOT_STARTED: &str = "etcd has not started in its Pod. See the Pod's events
 /// In the message about a PVC without a volume.
 pub(crate) const UNBOUND: &str = "has no volume yet";
 
+/// The member's PVC, if it is not bound.
+pub(crate) fn unbound_pvc(m: &MemberFacts) -> Option<&PvcView> {
+    m.pvc.present().filter(|pvc| pvc.capacity.is_none())
+}
+
 /// The message if the member's PVC is not bound.
-pub(crate) fn unbound(m: &MemberFacts) -> Option<String> {
-    let (pvc, name) = (m.pvc.present().filter(|pvc| pvc.capacity.is_none())?, &m.member.name);
+pub(super) fn unbound(m: &MemberFacts) -> Option<String> {
+    let (pvc, name) = (unbound_pvc(m)?, &m.member.name);
     Some(match pvc.class.as_deref().filter(|class| !class.is_empty()) {
         Some(class) => format!(
             "PVC data-{name} {UNBOUND}. If that lasts, StorageClass {class} does not exist or its provisioner fails"
@@ -74,10 +77,15 @@ pub(crate) fn unbound(m: &MemberFacts) -> Option<String> {
     })
 }
 
-/// What a Pod may wait for in which no container has started.
+/// Whether the member has a Pod in which no container has started.
+pub(crate) fn awaits_start(m: &MemberFacts) -> bool {
+    m.pod.present().is_some_and(|pod| !pod.has_run() && !pod.deleting && !pod.ended && pod.restore.is_none())
+}
+
+/// What a Pod that [`awaits_start`] may wait for.
 pub(crate) fn not_started(m: &MemberFacts) -> Option<String> {
-    m.pod.present().filter(|pod| !pod.has_run() && !pod.deleting && !pod.ended && pod.restore.is_none())?;
-    Some(unbound(m).unwrap_or_else(|| format!("etcd has not started in Pod {}", m.member.name)))
+    awaits_start(m)
+        .then(|| unbound(m).unwrap_or_else(|| format!("etcd has not started in Pod {}", m.member.name)))
 }
 
 const UNREACHABLE: &str = "etcd runs, but the operator cannot reach it. Check NetworkPolicies for port 2379, and with TLS the server certificate";
@@ -119,7 +127,7 @@ fn of_learner(s: &ClusterSituation, m: &MemberFacts, waited: Duration) -> (Reaso
 /// etcd has exited on a full volume, runs again, and has not served since.
 pub(super) fn volume_full(s: &ClusterSituation, m: &MemberFacts) -> Option<ReasonMessage> {
     let pod = m.pod.present().filter(|pod| pod.trouble.is_none() && !pod.ready && !m.probe.serves())?;
-    let message = pod.last_exit.as_ref().filter(|message| message.contains(NO_SPACE))?;
+    let message = pod.last_exit.as_ref().filter(|message| is_volume_full(message))?;
     // The kubelet keeps the last exit for as long as the Pod exists.
     let served_since = m.last_up.as_ref().is_some_and(|up| up.restarts == pod.restarts);
     let formed = s.is_formed();

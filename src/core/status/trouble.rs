@@ -14,6 +14,7 @@ use crate::{
     reason::Reason,
     running::{STUCK, may_have_quorum},
     situation::{ClusterSituation, MemberFacts},
+    termination_message::reaches_no_peer,
     topics::{
         maintenance::{corruption, nospace},
         membership::{adoption, pause},
@@ -100,9 +101,7 @@ pub(crate) fn pod_cause(m: &MemberFacts) -> Option<ReasonMessage> {
     let name = &m.member.name;
     match m.pod.present()?.trouble.as_ref()? {
         PodFailure::Unschedulable(why) if why.pvc_unbound => Some((Reason::VolumeNotBound, unbound(m)?)),
-        PodFailure::CrashLooping(said)
-            if said.contains("cannot fetch cluster info") && !m.member.had_data() =>
-        {
+        PodFailure::CrashLooping(said) if reaches_no_peer(said) && !m.member.had_data() => {
             Some((Reason::CannotJoin, format!("member {name} {REACHES_NO_PEER}")))
         }
         _ => None,
@@ -122,7 +121,7 @@ fn next_step(s: &ClusterSituation, m: &MemberFacts) -> Cow<'static, str> {
     if pause::transition(s).is_some() && pause::can_resume(s) && !s.has_quorum() {
         return "The other members have the data. The member is replaced once they serve again".into();
     }
-    if adoption::awaiting_quorum(s).is_some() {
+    if adoption::awaits_quorum(s) {
         return "Put back a PVC that has the data. If there is none, restore a snapshot, or delete this EtcdCluster and its PVCs to begin without the former data".into();
     }
     if !s.is_formed() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{
     action::{ClusterDecision, Wait},
     situation::ClusterSituation,
-    topics::{halt::halt_reason, rollout_limit::Phase},
+    topics::{halt::is_halted, rollout_limit::QueuePhase},
 };
 
 /// The number of clusters that one process creates at once.
@@ -21,12 +21,12 @@ pub const MAX_CREATIONS_IN_NAMESPACE: usize = 50;
 pub const CREATION_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// None if the cluster neither waits nor counts. One that has had its turn (`admitted`) counts until it has all its voters.
-pub fn creation(s: &ClusterSituation, admitted: bool) -> Option<Phase> {
+pub fn creation(s: &ClusterSituation, admitted: bool) -> Option<QueuePhase> {
     let wanted = Some(s.cluster.replicas).filter(|wanted| *wanted > 0)?;
     let is_new = !s.is_formed() && s.members.is_empty() && s.former.is_empty();
-    let phase = if is_new { Phase::Due } else { Phase::Running };
+    let phase = if is_new { QueuePhase::Due } else { QueuePhase::Running };
     let counts = is_new || (admitted && s.voters().count() < wanted);
-    (counts && !s.cluster.deleting && halt_reason(s).is_none()).then_some(phase)
+    (counts && !s.cluster.deleting && !is_halted(s)).then_some(phase)
 }
 
 /// Holds back the first object of a new cluster.

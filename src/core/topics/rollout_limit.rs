@@ -15,7 +15,7 @@ use crate::{
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     topics::{
-        halt::halt_reason,
+        halt::is_halted,
         maintenance::nospace,
         rollout::{drift::due, plan},
         tls::rotation,
@@ -30,7 +30,7 @@ pub const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How far a rollout or a creation is, as far as its limit is concerned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
+pub enum QueuePhase {
     /// It has not begun, and can wait.
     Due,
     /// It has begun. It counts, and never waits.
@@ -38,12 +38,12 @@ pub enum Phase {
 }
 
 /// None if the cluster neither waits nor counts: nothing is due, the rollout is stuck, or its first restart is urgent.
-pub fn rollout(s: &ClusterSituation) -> Option<Phase> {
+pub fn rollout(s: &ClusterSituation) -> Option<QueuePhase> {
     if s.restarting().is_none() && (s.is_outside_window() || s.staying().all(|m| due(s, m).is_none())) {
         return None;
     }
     let fails = |m: &MemberFacts| m.is_refused() || m.trouble().is_some();
-    if s.cluster.deleting || s.members.iter().any(fails) || halt_reason(s).is_some() {
+    if s.cluster.deleting || s.members.iter().any(fails) || is_halted(s) {
         return None;
     }
     // A move restarts only one member.
@@ -52,10 +52,10 @@ pub fn rollout(s: &ClusterSituation) -> Option<Phase> {
     let has_begun =
         |m: &MemberFacts| s.is_restarting(m) || !m.member.stays() || (due(s, m).is_none() && !moves);
     if s.members.iter().any(has_begun) {
-        return Some(Phase::Running);
+        return Some(QueuePhase::Running);
     }
     let ClusterDecision::Act(first) = plan::routine(s)? else { return None };
-    (!is_urgent(s, first.why())).then_some(Phase::Due)
+    (!is_urgent(s, first.why())).then_some(QueuePhase::Due)
 }
 
 /// Whether the restart may end or prevent an outage.
@@ -69,14 +69,15 @@ fn is_urgent(s: &ClusterSituation, why: Option<Reason>) -> bool {
     };
     s.wanted() != Some(s.members.len())
         || s.members.iter().any(|m| !healthy(m) || for_clients(m) || unready_sidecar(m).is_some())
-        || nospace::pressure(s).is_some()
+        || nospace::near_quota(s).is_some()
         || s.cluster.recorded.tls_repair.is_some()
         || !rotation::expiring(s).is_empty()
 }
 
 /// Holds back the first restart while the namespace or the process has too many rollouts.
 pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
-    (s.rollout_held && rollout(s) == Some(Phase::Due)).then_some(ClusterDecision::Wait(Wait::RolloutQueued))
+    (s.rollout_held && rollout(s) == Some(QueuePhase::Due))
+        .then_some(ClusterDecision::Wait(Wait::RolloutQueued))
 }
 
 /// The message for a cluster that waits.

@@ -102,7 +102,7 @@ fn begin(s: &ClusterSituation, last: VoterMove) -> Option<VoterMove> {
 
 /// Whether this waiting member is of no use for a move. Its Pod only prefers a free node, because it may yet have to replace a lost
 /// voter.
-fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+fn is_useless_for_move(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let shares_node = m.pod.present().is_some_and(|pod| pod.node.is_some()) && crowding::neighbours(s, m) > 0;
     let is_late = s.now.since(m.member.created) >= SUCCESSOR_TIMEOUT && !is_prepared(s, m);
     m.member.stays() && (shares_node || is_late)
@@ -118,7 +118,7 @@ fn follow(s: &ClusterSituation, mut attempt: VoterMove) -> Option<VoterMove> {
     if let (Some(pod), Some((Way::Replacement, _))) = (new_pod, crowding::way(s, m, &attempt.tried)) {
         (attempt.voter, is_back) = (Some((m.member.name.clone(), pod.uid.clone())), false);
     }
-    if is_back || (crowding::awaits_successor(s, m) && s.waiting.iter().any(|m| has_failed(s, m))) {
+    if is_back || (crowding::awaits_successor(s, m) && s.waiting.iter().any(|m| is_useless_for_move(s, m))) {
         let backoff = PATIENCE.saturating_mul(2_u32.saturating_pow(attempt.failures)).min(MAX_BACKOFF);
         attempt.tried.append(&mut attempt.offered);
         attempt.failures = attempt.failures.saturating_add(1);

@@ -23,7 +23,7 @@ use crate::{
 /// Whether the window does not apply, because a rollout may end or prevent an outage, or a user has asked for it now.
 pub fn is_lifted(s: &ClusterSituation) -> bool {
     let (Some(target), recorded) = (s.target(), &s.cluster.recorded) else { return true };
-    let needs_space = nospace::pressure(s).is_some();
+    let needs_space = nospace::near_quota(s).is_some();
     let minor = |m: &MemberFacts| m.member.blueprint.version.map(|version| version.minor);
     let cannot_wait = |m: &MemberFacts| {
         let has = &m.member.blueprint;

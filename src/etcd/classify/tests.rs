@@ -34,6 +34,10 @@ const REFUSALS: &[(&[Code], &str, Refusal)] = &[
     (&[Code::FailedPrecondition], "etcdserver: not leader", Refusal::NotLeader),
     (&[Code::ResourceExhausted], "etcdserver: mvcc: database space exceeded", Refusal::NoSpace),
     (&[Code::DataLoss], "etcdserver: corrupt cluster", Refusal::Corrupt),
+    (&[Code::OutOfRange], "etcdserver: mvcc: required revision has been compacted", Refusal::Compacted),
+    (&[Code::FailedPrecondition], "etcdserver: user name already exists", Refusal::UserExists),
+    (&[Code::FailedPrecondition], "etcdserver: role name already exists", Refusal::RoleExists),
+    (&[Code::FailedPrecondition], "etcdserver: no inflight downgrade job", Refusal::NoDowngrade),
 ];
 
 #[test]
@@ -66,18 +70,27 @@ fn what_may_be_done_yet_is_never_a_refusal_though_its_code_is_that_of_one() {
 
 #[test]
 fn a_refused_credential_is_no_ill_health_and_not_ambiguous() {
-    for (code, text) in [
-        (Code::Unauthenticated, "etcdserver: invalid auth token"),
-        (Code::InvalidArgument, "etcdserver: revision of auth store is old"),
-        (Code::InvalidArgument, "etcdserver: user name is empty"),
-        (Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password"),
-        (Code::PermissionDenied, "etcdserver: permission denied"),
-        (Code::FailedPrecondition, "etcdserver: user name not found"),
-        (Code::Unknown, "auth: authentication failed, password was given for no password user"),
-        (Code::Unknown, "auth: user name is empty"),
+    for (code, text, cause) in [
+        (Code::Unauthenticated, "etcdserver: invalid auth token", AuthCause::Other),
+        (Code::InvalidArgument, "etcdserver: revision of auth store is old", AuthCause::Other),
+        (Code::InvalidArgument, "etcdserver: user name is empty", AuthCause::Other),
+        (
+            Code::InvalidArgument,
+            "etcdserver: authentication failed, invalid user ID or password",
+            AuthCause::WrongPassword,
+        ),
+        (Code::PermissionDenied, "etcdserver: permission denied", AuthCause::Other),
+        (Code::FailedPrecondition, "etcdserver: user name not found", AuthCause::UnknownUser),
+        (
+            Code::Unknown,
+            "auth: authentication failed, password was given for no password user",
+            AuthCause::NoPassword,
+        ),
+        (Code::FailedPrecondition, "etcdserver: authentication is not enabled", AuthCause::Disabled),
+        (Code::Unknown, "auth: user name is empty", AuthCause::Other),
     ] {
         let got = classify_status(&Status::new(code, text));
-        assert!(matches!(got, EtcdFailure::Auth(_)), "{text}: {got:?}");
+        assert!(matches!(got, EtcdFailure::Auth(found, _) if found == cause), "{text}: {got:?}");
     }
 }
 

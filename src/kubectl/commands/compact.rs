@@ -24,7 +24,7 @@ pub(super) async fn run(
         ))?;
     }
     let revision = match selection.connection.etcd.compact(&selection.any_endpoint().await?, TIMEOUT).await {
-        Err(EtcdFailure::Refused(Refusal::Other(why))) if why.ends_with("has been compacted") => {
+        Err(EtcdFailure::Refused(Refusal::Compacted)) => {
             return screen.println(format!("{}: the history is compacted already", selection.name()));
         }
         compacted => compacted?,

@@ -103,7 +103,7 @@ fn explain_no_room(
     let volume = bytes(capacity.unwrap_or(&storage.size)).and_then(|volume| u64::try_from(volume).ok());
     let size = bytes(&member.spec.storage.size).and_then(|size| u64::try_from(size).ok());
     let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref(), size.unwrap_or(u64::MAX));
-    disk::no_room_to_defragment(volume?, wal, file, in_use)
+    disk::no_room_to_defragment(volume?, wal, file, in_use).map(|no_room| no_room.to_string())
 }
 
 /// Refuses while the operator changes the members. The operator keeps trying after the progress deadline.
@@ -140,7 +140,7 @@ async fn all_voters(selection: &Selection) -> Result<Vec<Voter>, Failure> {
 async fn wait_until_serving(selection: &Selection, voter: &Voter) -> Result<u64, Failure> {
     let etcd = &selection.connection.etcd;
     let serves = async {
-        while !matches!(etcd.linearizable_read(&voter.target).await, Ok(()) | Err(EtcdFailure::Auth(_))) {
+        while !matches!(etcd.linearizable_read(&voter.target).await, Ok(()) | Err(EtcdFailure::Auth(..))) {
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };

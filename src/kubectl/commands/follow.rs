@@ -69,7 +69,7 @@ pub(super) async fn follow(
     loop {
         let step = match step().await {
             // An API server that has just started may refuse for a moment.
-            Err(Failure::Api { doing, why }) if why.contains("is forbidden") => {
+            Err(Failure::Api { doing, why, status: Some(status) }) if status.is_forbidden() => {
                 Step::Blocked(format!("{doing}: {why}"), PATIENCE)
             }
             Err(failure @ Failure::Api { .. }) => Step::Waits(failure.to_string()),
@@ -120,7 +120,7 @@ mod tests {
             let mut steps = steps.borrow_mut();
             match if steps.len() > 1 { steps.pop().unwrap() } else { steps[0].clone() } {
                 Step::Waits(text) if text.is_empty() => {
-                    Err(Failure::Api { doing: text, why: "no answer".into() })
+                    Err(Failure::Api { doing: text, why: "no answer".into(), status: None })
                 }
                 step => Ok(step),
             }

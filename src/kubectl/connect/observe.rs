@@ -76,7 +76,7 @@ async fn probes(connection: &EtcdConnection) -> BTreeMap<String, MemberProbe> {
             serves = connection.etcd.linearizable_read(target).await;
         }
         // etcd checks credentials only after it has reached the quorum.
-        if let (Ok(_), Err(EtcdFailure::Auth(_))) = (&status, &serves) {
+        if let (Ok(_), Err(EtcdFailure::Auth(..))) = (&status, &serves) {
             serves = Ok(());
         }
         (name.clone(), MemberProbe { status: with_cause(connection, status), serves })
@@ -92,7 +92,9 @@ async fn list(connection: &EtcdConnection) -> Result<MemberList, EtcdFailure> {
 /// Replaces etcd's refusal with the reason why there is no password. Which calls need one depends on etcd's patch.
 fn with_cause<T>(connection: &EtcdConnection, answer: Result<T, EtcdFailure>) -> Result<T, EtcdFailure> {
     match (answer, &connection.credentials_error) {
-        (Err(EtcdFailure::Auth(_)), Some(failure)) => Err(EtcdFailure::Auth(failure.to_string())),
+        (Err(EtcdFailure::Auth(cause, _)), Some(failure)) => {
+            Err(EtcdFailure::Auth(cause, failure.to_string()))
+        }
         (answer, _) => answer,
     }
 }

@@ -78,7 +78,7 @@ impl Selection {
                 return Ok(None);
             }
             match self.connection.etcd.linearizable_read(target).await {
-                Ok(()) | Err(EtcdFailure::Auth(_)) => {}
+                Ok(()) | Err(EtcdFailure::Auth(..)) => {}
                 Err(failure) => return Err(failure),
             }
             let mut target = target.clone();

@@ -24,7 +24,8 @@ pub(crate) async fn request<T>(
     match tokio::time::timeout(if limit.is_zero() { Duration::MAX } else { limit }, call).await {
         Ok(result) => result.map_err(|e| Failure::api(doing, &e)),
         Err(_) => {
-            Err(Failure::Api { doing, why: format!("the API server did not respond within {limit:?}") })
+            let why = format!("the API server did not respond within {limit:?}");
+            Err(Failure::Api { doing, why, status: None })
         }
     }
 }

@@ -162,7 +162,7 @@ fn remedy(
     let filled = |reason: Reason| names.iter().try_fold(reason.remedy()?, fill);
     match found.reason {
         // The store is not at fault.
-        Reason::BackupFailing if found.message.contains(" says ObjectRefused: ") => {
+        Reason::BackupFailing if diagnosis::names_backup_reason(&found.message, Reason::ObjectRefused) => {
             filled(Reason::ObjectRefused)
         }
         // The second is for an EtcdSnapshot without a schedule.

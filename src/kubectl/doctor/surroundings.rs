@@ -32,7 +32,7 @@ pub(crate) fn situation(observed: &Observation, environment: &Environment) -> Op
     let (at, Observation { cluster, members, pods, .. }) = (environment.time(), observed);
     let probe = |MemberProbe { status, serves }: &MemberProbe| match status {
         Ok(status) => Probe::Answered { at, status: status.clone(), linearizable: serves.is_ok() },
-        Err(EtcdFailure::Auth(_)) => Probe::Unknown { since: at },
+        Err(EtcdFailure::Auth(..)) => Probe::Unknown { since: at },
         Err(_) => Probe::Silent { at },
     };
     let objects = observed_cluster(

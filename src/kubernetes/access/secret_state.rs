@@ -38,8 +38,16 @@ const USED_KEYS: [&str; 12] = [
 /// Maximum total size of these values. A bundle of all public CAs fits.
 const MAX_USED_BYTES: usize = 256 << 10;
 
-/// How [`too_large`] begins.
-const TOO_LARGE: &str = "it has more than";
+/// Why a Secret is unusable.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SecretRefusal {
+    /// The Secret is too large. Holds the key of its largest value.
+    #[error("it has more than {} KiB of certificates, keys and passwords, most of them under {}", MAX_USED_BYTES >> 10, .0)]
+    TooLarge(String),
+    /// The name is invalid, GETs are forbidden or keep failing, or the cache is full.
+    #[error("{0}")]
+    Unreadable(String),
+}
 
 /// What is known about a Secret that a cluster references.
 #[derive(Clone, Debug, Default)]
@@ -47,8 +55,8 @@ pub enum SecretState {
     /// The first GET has not been answered yet.
     #[default]
     Unknown,
-    /// Why the Secret is unusable: its name is invalid, GETs are forbidden or keep failing, or it is too large.
-    Refused(String),
+    /// The Secret is unusable.
+    Refused(SecretRefusal),
     /// The Secret does not exist.
     Absent,
     /// The Secret exists. The `Arc` stays the same until the Secret changes.
@@ -89,20 +97,12 @@ impl SecretState {
     }
 }
 
-/// The message for a Secret that is too large to use. None if it is small enough.
-pub(crate) fn too_large(secret: &Secret) -> Option<String> {
+/// None if the Secret is small enough to use.
+pub(crate) fn too_large(secret: &Secret) -> Option<SecretRefusal> {
     let values = || secret.data.iter().flatten().filter(|(key, _)| is_used(key));
     let size: usize = values().map(|(_, value)| value.0.len()).sum();
     let (key, _) = values().max_by_key(|(_, value)| value.0.len()).filter(|_| size > MAX_USED_BYTES)?;
-    Some(format!(
-        "{TOO_LARGE} {} KiB of certificates, keys and passwords, most of them under {key}",
-        MAX_USED_BYTES >> 10
-    ))
-}
-
-/// Whether this reason of a [`SecretState::Refused`] lies in the content of the Secret.
-pub(crate) fn is_too_large_message(why: &str) -> bool {
-    why.starts_with(TOO_LARGE)
+    Some(SecretRefusal::TooLarge(key.clone()))
 }
 
 fn is_used(key: &str) -> bool {

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    access::secret_state::SecretState,
+    access::secret_state::{SecretRefusal, SecretState},
     cache::{Key, Stores, WATCH_BACKOFF, jittered_delay},
     client::{
         by_name,
@@ -148,7 +148,8 @@ impl Entry {
         // Cached data outlasts an outage of the API server. The first message stays, because later ones differ in ports and
         // times.
         if forbidden || (first && !matches!(self.now, SecretState::Present(_))) {
-            (self.now, self.version) = (SecretState::Refused(failure.to_string()), None);
+            (self.now, self.version) =
+                (SecretState::Refused(SecretRefusal::Unreadable(failure.to_string())), None);
         }
     }
 }
@@ -376,7 +377,7 @@ impl Shared {
                 error = why,
                 "cannot read a Secret"
             );
-            entry.now = SecretState::Refused(why.to_owned());
+            entry.now = SecretState::Refused(SecretRefusal::Unreadable(why.to_owned()));
             return;
         }
         if let Some(read) = &mut entry.read {
@@ -445,7 +446,7 @@ impl Shared {
         let SecretState::Present(content) = &entry.now else { return limit.release(None, key) };
         if let Err(full) = limit.charge(None, key, written, || content.size()) {
             // Without a version, the next relist triggers another GET.
-            (entry.now, entry.version) = (SecretState::Refused(full.why), None);
+            (entry.now, entry.version) = (SecretState::Refused(SecretRefusal::Unreadable(full.why)), None);
         }
     }
 

@@ -126,7 +126,7 @@ async fn flood() {
     let unreadable = stores.unreadable();
     assert!(unreadable.iter().all(|(_, why)| why.contains("larger than")), "{unreadable:?}");
     assert_eq!(unreadable.len(), 20 * (WATCHES - 1), "no page is left out");
-    let full = |name: String| matches!(secrets.get("flood", &name), SecretState::Refused(why) if why.contains("256 MiB"));
+    let full = |name: String| matches!(secrets.get("flood", &name), SecretState::Refused(why) if why.to_string().contains("256 MiB"));
     assert!(names().any(full));
 }
 
@@ -156,7 +156,9 @@ async fn a_full_namespace_is_told_so_and_is_read_again_when_it_has_room() {
     sleep(Duration::from_secs(9)).await;
     let kept = |namespace| stores.in_namespace::<EtcdCluster>(namespace).len();
     assert!((20..30).contains(&kept("full")) && kept("other") == 1, "{}", kept("full"));
-    assert!(matches!(secrets.get("full", "s"), SecretState::Refused(why) if why.contains("memory limit")));
+    assert!(
+        matches!(secrets.get("full", "s"), SecretState::Refused(why) if why.to_string().contains("memory limit"))
+    );
     let told: Vec<_> = api.take_log().into_iter().filter(|seen| seen.path.ends_with("/events")).collect();
     assert_eq!(told.len(), 1);
     assert!(told[0].body["note"].as_str().unwrap().contains("namespace full take 1 MiB"), "{told:?}");

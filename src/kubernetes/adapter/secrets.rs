@@ -13,7 +13,7 @@ use kube::ResourceExt as _;
 use super::{Kubernetes, build_failure};
 use crate::{
     access::{
-        secret_state::{SecretState, is_too_large_message, too_large},
+        secret_state::{SecretRefusal, SecretState, too_large},
         writer::Created,
     },
     client::error::ApiFailure,
@@ -101,7 +101,7 @@ impl Kubernetes {
         }
         let there = match self.0.secrets.get(&key.namespace, &name) {
             SecretState::Present(there) => Some(there),
-            SecretState::Refused(why) if !is_too_large_message(&why) => {
+            SecretState::Refused(SecretRefusal::Unreadable(why)) => {
                 return Err(ApiFailure::Invalid(format!("Secret {name} cannot be read: {why}")));
             }
             SecretState::Refused(why) => {

@@ -79,7 +79,7 @@ pub(crate) fn of_eviction(failure: ApiFailure, namespace: &str) -> ApiFailure {
 }
 
 /// Whether an admission webhook denied the request. The API server puts this text before the webhook's message.
-fn is_denial(message: &str) -> bool {
+pub fn is_denial(message: &str) -> bool {
     message.starts_with("admission webhook \"") && message.contains("\" denied the request")
 }
 

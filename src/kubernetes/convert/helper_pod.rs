@@ -3,7 +3,10 @@
 //! Only the operator's own containers count.
 
 use etcd_operator_api::{EtcdCluster, SnapshotReport, labels};
-use etcd_operator_core::kinds::snapshot::{AgentView, Pending, TerminationMessage};
+use etcd_operator_core::kinds::{
+    prefix_restore::EXPIRED,
+    snapshot::{AgentView, CANNOT_READ, Pending, TerminationMessage},
+};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt as _;
 
@@ -30,15 +33,18 @@ pub(crate) fn agent(pod: &Pod, cluster: Option<&EtcdCluster>) -> AgentView {
     let created = pod.metadata.creation_timestamp.as_ref();
     let waiting = created.filter(|_| !running && attempts == 0 && last_termination(pod).is_none());
     let made_from = pod.annotations().get(labels::CLUSTER_GENERATION).and_then(|n| n.parse::<i64>().ok());
+    let last_failure = last_termination(pod).map(|end| match report(end) {
+        SnapshotReport::Stored(_) => TerminationMessage::Stored,
+        SnapshotReport::Failed(why) => TerminationMessage::Failed(why),
+        SnapshotReport::Refused(why) => TerminationMessage::Refused(why),
+    });
     AgentView {
         ended: matches!(status.and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded")),
         running,
         attempts,
-        last_failure: last_termination(pod).map(|end| match report(end) {
-            SnapshotReport::Stored(_) => TerminationMessage::Stored,
-            SnapshotReport::Failed(why) => TerminationMessage::Failed(why),
-            SnapshotReport::Refused(why) => TerminationMessage::Refused(why),
-        }),
+        cut_off: matches!(&last_failure, Some(TerminationMessage::Failed(why)) if why.starts_with(CANNOT_READ)),
+        expired: matches!(&last_failure, Some(TerminationMessage::Refused(why)) if why.starts_with(EXPIRED)),
+        last_failure,
         trouble: pod_status::trouble(pod, container).or_else(|| pod_status::trouble(pod, install)),
         deleting: pod.metadata.deletion_timestamp.as_ref().map(time::from_api),
         forced: pod.metadata.deletion_grace_period_seconds == Some(0),

@@ -11,8 +11,7 @@ use etcd_operator_core::{
     reason::Reason,
     record::{ClusterRecord, MemberRecord, MtlsRecord, MtlsRemoval, Pass, VolumeReplacement},
     spec::{Blueprint, Drift, Permit, RefusedField, SpecWarning},
-    status::NO_SPACE,
-    termination_message::{Cause, cause, restored_bytes},
+    termination_message::{Cause, NO_SPACE, cause, is_volume_full, restored_bytes},
     topics::recovery::quorum_loss::LONGEST_REQUEST,
     version::EtcdVersion,
     view::{ClusterView, JoinInstruction, MemberView, PodFailure, PodView, PvcView, Restore},
@@ -384,8 +383,8 @@ fn may_follow_from_injected(failure: &PodFailure, owner: &EtcdMember) -> bool {
 fn last_exit(container: &ContainerStatus) -> Option<String> {
     let end = container.last_state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code != 0)?;
     let message = termination_message(end.message.as_deref());
-    let is_full = end.message.as_ref().is_some_and(|text| text.contains(NO_SPACE));
-    Some(if is_full && !message.contains(NO_SPACE) { NO_SPACE.to_owned() } else { message })
+    let is_full = end.message.as_deref().is_some_and(is_volume_full);
+    Some(if is_full && !is_volume_full(&message) { NO_SPACE.to_owned() } else { message })
 }
 
 /// A generation from its annotation. 0 if the annotation is missing or invalid, so that nothing relies on it.

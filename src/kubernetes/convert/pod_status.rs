@@ -18,6 +18,9 @@ const PULL_FAILURES: [&str; 4] =
 /// A registry's answers for a tag that does not exist, as containerd and CRI-O report them.
 const NO_SUCH_IMAGE: [&str; 2] = ["manifest unknown", "not found"];
 
+/// In the kubelet's errors about a container's configuration. Its other errors come from the runtime of one node.
+const CONFIG_ERRORS: [&str; 4] = ["secret \"", "configmap \"", "couldn't find key", "runAsNonRoot"];
+
 /// Those of these containers that the operator has created.
 pub(crate) fn own(all: Option<&[ContainerStatus]>) -> impl Iterator<Item = &ContainerStatus> {
     all.into_iter().flatten().filter(|c| names::is_own_container(&c.name))
@@ -64,7 +67,7 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
                 let reported = summary(message);
                 let as_root = reported.contains("image will run as root");
                 let advice = if as_root { ". Set spec.podSecurityContext.runAsUser" } else { "" };
-                return Some(PodFailure::CannotStart(format!("{reported}{advice}")));
+                return Some(not_started(format!("{reported}{advice}")));
             }
             _ => {}
         }
@@ -84,7 +87,7 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         return Some(PodFailure::OutOfMemory);
     }
     if terminated.reason.as_deref() == Some("StartError") {
-        return Some(PodFailure::CannotStart(summary(terminated.message.as_deref())));
+        return Some(not_started(summary(terminated.message.as_deref())));
     }
     if restores {
         return Some(PodFailure::Restore(
@@ -113,11 +116,11 @@ pub(crate) fn unready_injected(pod: &Pod) -> impl Iterator<Item = &ContainerStat
     all.flatten().filter(|c| !c.ready && !names::is_own_container(&c.name))
 }
 
-/// The first of them that fails. Always [`PodFailure::CannotStart`]: the other failures count against etcd, its data or its image.
+/// The first of them that fails. Always a failure to start: the other failures count against etcd, its data or its image.
 pub(crate) fn injected_trouble(pod: &Pod) -> Option<PodFailure> {
     let message =
         unready_injected(pod).find_map(|c| Some(format!("injected container {} {}", c.name, failure(c)?)));
-    message.map(PodFailure::CannotStart)
+    message.map(not_started)
 }
 
 /// How a container fails that is not ready. Its termination message is left out, because that may be its log, with secrets.
@@ -142,6 +145,14 @@ fn failure(container: &ContainerStatus) -> Option<String> {
         Some("OOMKilled") => Some("used more memory than its limit".to_owned()),
         _ => (backs_off || end.exit_code != 0)
             .then(|| format!("exited with code {}. See its log", end.exit_code)),
+    }
+}
+
+/// Classifies a failed start by whether another node could do better.
+fn not_started(message: String) -> PodFailure {
+    match CONFIG_ERRORS.iter().any(|error| message.contains(error)) {
+        true => PodFailure::Misconfigured(message),
+        false => PodFailure::CannotStart(message),
     }
 }
 

@@ -26,7 +26,12 @@ pub(crate) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
     let said = end.and_then(|end| end.message.clone()).filter(|why| !why.is_empty());
     match (trouble(pod, install), trouble(pod, raise)) {
         (
-            Some(PodFailure::ImagePull(why) | PodFailure::ImageNotFound(why) | PodFailure::CannotStart(why)),
+            Some(
+                PodFailure::ImagePull(why)
+                | PodFailure::ImageNotFound(why)
+                | PodFailure::CannotStart(why)
+                | PodFailure::Misconfigured(why),
+            ),
             _,
         ) => Some(NotRaised::Blocked(why)),
         (Some(PodFailure::CrashLooping(_)), _) | (_, Some(PodFailure::CrashLooping(_))) => Some(

@@ -135,7 +135,7 @@ fn normalized(spec: &ObservedClusterSpec) -> Fields {
     let security = resources::security_context(spec.pod_security_context.as_ref());
     spec.pod_security_context = (security != resources::security_context(None)).then_some(security);
     if let Some(extra) = &mut spec.additional_metadata {
-        // Ignores the keys that builders drop.
+        // Reserved labels and annotations never reach an object, so they are no difference.
         for entries in [&mut extra.labels, &mut extra.annotations] {
             *entries = labels::merged(BTreeMap::new(), entries);
         }

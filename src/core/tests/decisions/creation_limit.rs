@@ -9,7 +9,7 @@ use etcd_operator_core::{
     reason::Reason,
     situation::ClusterSituation,
     time::Time,
-    topics::{creation_limit::creation, rollout_limit::Phase},
+    topics::{creation_limit::creation, rollout_limit::QueuePhase},
 };
 
 use crate::fixtures::*;
@@ -32,7 +32,7 @@ fn a_new_cluster_waits_says_so_and_gets_its_deadline_with_its_turn() {
 fn a_cluster_with_members_never_waits_and_counts_only_while_it_is_created() {
     let growing = ClusterSituation { creation_held: true, ..cluster(3, vec![voter(0)]) };
     assert_ne!(decide(&growing), QUEUED);
-    assert_eq!((creation(&growing, false), creation(&growing, true)), (None, Some(Phase::Running)));
+    assert_eq!((creation(&growing, false), creation(&growing, true)), (None, Some(QueuePhase::Running)));
     assert_eq!(creation(&cluster(3, (0..3).map(voter).collect()), true), None);
     assert_eq!(creation(&cluster(3, vec![]), false), None, "it has lost its members");
     let mut empty = unformed(vec![]);

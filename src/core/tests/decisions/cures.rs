@@ -64,7 +64,7 @@ fn a_larger_quota_waits_if_no_kubelet_would_start_the_next_pod() {
     // A refusal holds nothing back here: the next member's own dry run decides.
     for is_refused in [false, true] {
         let mut s = healthy(3);
-        stop(&mut s, 2, Some(PodFailure::CannotStart("secret \"x\" not found".into())));
+        stop(&mut s, 2, Some(PodFailure::Misconfigured("secret \"x\" not found".into())));
         raise(&mut s, "NOSPACE");
         edit(&mut s, |b| b.quota = 3 * GIB);
         assert_eq!(restart(&mut s), 2);

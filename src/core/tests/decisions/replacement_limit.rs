@@ -56,7 +56,7 @@ fn a_new_member_that_finds_no_node_or_no_image_holds_up_no_other_cluster() {
     for trouble in [
         PodFailure::Unschedulable(full.into()),
         PodFailure::ImagePull("image x cannot be pulled".into()),
-        PodFailure::CannotStart("secret \"x\" not found".into()),
+        PodFailure::Misconfigured("secret \"x\" not found".into()),
         PodFailure::CrashLooping("etcd exited. See its log".into()),
     ] {
         let mut counted = Counted::new();

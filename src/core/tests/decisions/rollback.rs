@@ -64,7 +64,7 @@ fn each_kind_of_failure_has_its_own_time_until_the_rollback() {
         (crash("exit 2"), 60),
         (None, 60),
         (Some(PodFailure::ImagePull("i/o timeout".into())), 900),
-        (Some(PodFailure::CannotStart("secret \"late\" not found".into())), 900),
+        (Some(PodFailure::Misconfigured("secret \"late\" not found".into())), 900),
         (no_node(), 900),
     ] {
         assert_eq!(takes(tried(bad, trouble.clone())), Some(seconds), "{trouble:?}");

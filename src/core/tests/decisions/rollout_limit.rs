@@ -10,7 +10,7 @@ use etcd_operator_core::{
     situation::*,
     spec::Permit,
     time::Time,
-    topics::rollout_limit::{Phase, rollout},
+    topics::rollout_limit::{QueuePhase, rollout},
     view::*,
 };
 
@@ -42,14 +42,14 @@ fn a_healthy_cluster_waits_says_so_and_gets_its_deadline_with_the_first_restart(
     assert_eq!(rollout(&three()), None);
     let mut s = held(three());
     s.cluster.recorded.progress_deadline = Some(Time(1));
-    assert_eq!((rollout(&s), decide(&s)), (Some(Phase::Due), QUEUED));
+    assert_eq!((rollout(&s), decide(&s)), (Some(QueuePhase::Due), QUEUED));
     let r = report(&s);
     assert_eq!((r.progressing.status, r.progressing.reason), (ConditionStatus::True, Reason::RolloutQueued));
     assert_eq!((r.record.progress_deadline, r.degraded.status), (None, ConditionStatus::False));
     s.cluster.recorded = r.record;
     s.members[1].member.permit =
         Some(Permit { reason: Reason::SpecChanged, pod_uid: Some("pod1".into()), generation: 2 });
-    assert_eq!(rollout(&s), Some(Phase::Running));
+    assert_eq!(rollout(&s), Some(QueuePhase::Running));
     assert_eq!(report(&s).record.progress_deadline, Some(NOW + Duration::from_secs(600)));
 }
 
@@ -57,7 +57,7 @@ fn a_healthy_cluster_waits_says_so_and_gets_its_deadline_with_the_first_restart(
 fn a_rollout_that_has_begun_goes_on_and_counts_until_a_pod_fails() {
     let mut s = held(three());
     s.members[1].member.blueprint.pod = "edited".into();
-    assert_eq!(rollout(&s), Some(Phase::Running));
+    assert_eq!(rollout(&s), Some(QueuePhase::Running));
     assert!(matches!(decide(&s), ClusterDecision::Act(_)));
     let trouble = Some(PodFailure::ImagePull("no such image".into()));
     s.members[1].pod = Presence::Present(PodView { trouble, ..idle_pod(1) });
@@ -86,13 +86,13 @@ fn a_cluster_in_trouble_does_not_wait() {
 #[test]
 fn certificates_wait_unless_they_expire_soon_or_clients_may_need_them() {
     let mut s = held(secured(by("o", "o")));
-    assert_eq!(rollout(&s), Some(Phase::Due));
+    assert_eq!(rollout(&s), Some(QueuePhase::Due));
     s.now = Time(by("o", "o").expires().0 - DAY);
     assert_eq!(rollout(&s), None);
 
     let mut s = secured(by("o", "o"));
     s.cluster.recorded.target.as_mut().unwrap().blueprint.tls.peer = Some("b".into());
-    assert_eq!(rollout(&s), Some(Phase::Due));
+    assert_eq!(rollout(&s), Some(QueuePhase::Due));
     s.cluster.recorded.target.as_mut().unwrap().blueprint.tls.client = Some("b".into());
     assert_eq!(rollout(&s), None);
 }

@@ -6,7 +6,7 @@ use etcd_operator_core::{
     reason::Reason,
     situation::*,
     time::Time,
-    topics::rollout_limit::{self, Phase},
+    topics::rollout_limit::{self, QueuePhase},
     view::*,
     window::MaintenanceWindow,
 };
@@ -139,7 +139,7 @@ fn a_move_waits_for_the_maintenance_window_and_the_limit_on_rollouts() {
         assert!(matches!(decide(&s), ClusterDecision::Act(_)));
     }
     let mut s = on("aab", "c");
-    assert_eq!((moves(&mut s, 300), rollout_limit::rollout(&s)), (Some(1), Some(Phase::Due)));
+    assert_eq!((moves(&mut s, 300), rollout_limit::rollout(&s)), (Some(1), Some(QueuePhase::Due)));
     s.rollout_held = true;
     assert_eq!(moves(&mut s, 0), None);
 }

@@ -1,6 +1,8 @@
 //! A small world around the rollout policy. Times are minutes, and revisions are numbers.
 
-use etcd_operator_core::topics::rollout::policy::{self, Member, Phase, Revision, Rollout, State, Step};
+use etcd_operator_core::topics::rollout::policy::{
+    self, Member, Revision, Rollout, RolloutPhase, State, Step,
+};
 
 /// Stands for `pendingTimeoutSeconds`. It is shorter than the default, to keep the search small.
 const PENDING_TIMEOUT: u8 = 6;
@@ -249,13 +251,13 @@ impl World {
         m.waited >= limit
     }
 
-    fn phase(&self) -> Phase {
+    fn phase(&self) -> RolloutPhase {
         match self.pause {
-            Some(0) => Phase::RetryDue,
-            Some(_) => Phase::Paused,
-            None if self.target == self.last_good => Phase::Proved,
-            None if self.attempts == 0 => Phase::FirstAttempt,
-            None => Phase::Retry,
+            Some(0) => RolloutPhase::RetryDue,
+            Some(_) => RolloutPhase::Paused,
+            None if self.target == self.last_good => RolloutPhase::Proved,
+            None if self.attempts == 0 => RolloutPhase::FirstAttempt,
+            None => RolloutPhase::Retry,
         }
     }
 
@@ -397,7 +399,7 @@ impl World {
         };
         let goes_back = self.pause.is_some() && m.spec != wanted;
         let is_slow = m.pod == Pod::Pending && m.waited < PENDING_TIMEOUT && !m.damaged && !m.stale;
-        let is_retry = self.phase() == Phase::Retry && !m.stale;
+        let is_retry = self.phase() == RolloutPhase::Retry && !m.stale;
         let works = self.count_voters(|other| other.runs == wanted && other.pod == Pod::Serving) > 0;
         let is_restarting =
             |other: usize| self.all[other].restarted && !self.has_failed(other) && !self.all[other].damaged;
@@ -421,14 +423,14 @@ impl World {
             ),
             (
                 leaves_good
-                    && self.phase() == Phase::FirstAttempt
+                    && self.phase() == RolloutPhase::FirstAttempt
                     && m.pod == Pod::Pending
                     && candidates().any(|other| other.pod == Pod::Crashing),
                 "a Pod without a node tries the target first",
             ),
             (
                 leaves_good
-                    && self.phase() == Phase::Retry
+                    && self.phase() == RolloutPhase::Retry
                     && candidates().any(|other| other.waited > m.waited),
                 "retries do not take turns",
             ),

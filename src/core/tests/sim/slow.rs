@@ -111,7 +111,7 @@ impl World {
             None if self.awaits(pod, Delay::Volume) => (Some("node".into()), None),
             Some(_) if self.awaits(pod, Delay::Image) => (pod.view.node.clone(), None),
             Some(_) if self.awaits(pod, Delay::Secret) => {
-                (pod.view.node.clone(), Some(PodFailure::CannotStart("secret \"late\" not found".into())))
+                (pod.view.node.clone(), Some(PodFailure::Misconfigured("secret \"late\" not found".into())))
             }
             Some(_) => {
                 self.awaits(pod, Delay::Dns);

@@ -38,7 +38,7 @@ pub fn room(s: &ClusterSituation, m: &MemberFacts) -> u64 {
 /// fits, or if that is unknown.
 ///
 /// etcd does not report its disk usage, so this is an estimate from the PVC's capacity.
-pub(crate) fn no_room_to_defragment(m: &MemberFacts) -> Option<String> {
+pub(crate) fn no_room_to_defragment(m: &MemberFacts) -> Option<disk::NoRoom> {
     let status = m.probe.status()?;
     disk::no_room_to_defragment(
         volume(m)?,
@@ -83,26 +83,28 @@ pub fn remedy(s: &ClusterSituation) -> Option<NospaceStep<'_>> {
     Some(next.map_or(NospaceStep::EndAlarm, |(m, _)| NospaceStep::Defragment(m)))
 }
 
-/// Of the members whose database takes more than 80 % of the quota, the one with the smallest quota.
-fn near_quota(s: &ClusterSituation) -> Option<&MemberFacts> {
+/// Of the members whose database takes more than 80 % of the quota, the one with the smallest quota. None during the alarm, and
+/// while the operator's compaction makes room.
+pub(crate) fn near_quota(s: &ClusterSituation) -> Option<&MemberFacts> {
+    // Where the operator compacts, a large file is normal: its free pages are used again.
+    let is_stuck = matches!(s.compaction, Compaction::FullOfKeys | Compaction::Failing);
+    let counts = (s.cluster.has_retention || is_stuck) && !s.has_alarm(Alarm::NoSpace);
     let near = |m: &&MemberFacts| {
         m.quota() > 0 && m.probe.status().is_some_and(|status| budget::is_near(status.db_size, m.quota()))
     };
-    s.members.iter().filter(near).min_by_key(|m| m.quota())
+    s.members.iter().filter(near).min_by_key(|m| m.quota()).filter(|_| counts)
 }
 
 /// The warning before the alarm. It names no member and no size, because those change all the time.
 pub(crate) fn pressure(s: &ClusterSituation) -> Option<ReasonMessage> {
-    // Where the operator compacts, a large file is normal: its free pages are used again.
-    let is_stuck = matches!(s.compaction, Compaction::FullOfKeys | Compaction::Failing);
-    let m = near_quota(s).filter(|_| s.cluster.has_retention || is_stuck)?;
+    let m = near_quota(s)?;
     let message = format!(
         "a database takes more than 80 % of its quota of {} MiB. At the quota etcd takes no writes. Raise \
          {}, or delete keys, compact and defragment. A compaction destroys the history of all keys",
         m.quota() >> 20,
         to_raise(s, m),
     );
-    (!s.has_alarm(Alarm::NoSpace)).then_some((Reason::DatabaseNearQuota, message))
+    Some((Reason::DatabaseNearQuota, message))
 }
 
 /// The status message. None without the alarm.

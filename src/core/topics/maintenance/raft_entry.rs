@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{
     running::{is_up, stalled_for},
     situation::{ClusterSituation, MemberFacts},
-    topics::halt::halt_reason,
+    topics::halt::is_halted,
 };
 
 /// How long a member is silent before each such entry. etcd repeats its proposal after 7 s.
@@ -21,5 +21,5 @@ pub fn due_in(s: &ClusterSituation) -> Option<Duration> {
         is_up(m) && stays && m.probe.status().is_none() && !m.defragmenting && s.has_quorum()
     };
     let waited = s.staying().filter(is_silent).map(|m| stalled_for(s, m)).max()?;
-    halt_reason(s).is_none().then(|| INTERVAL.saturating_sub(waited))
+    (!is_halted(s)).then(|| INTERVAL.saturating_sub(waited))
 }

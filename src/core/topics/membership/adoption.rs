@@ -381,11 +381,19 @@ pub(crate) fn is_migrating(s: &ClusterSituation) -> bool {
 /// The handover takes a minute. One that was interrupted must not hide faults for long.
 const MIGRATION: std::time::Duration = std::time::Duration::from_secs(600);
 
+fn newly_adopted(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
+    adopted(s).filter(|m| !s.is_formed() || is_unconfirmed(m))
+}
+
+/// Whether members were adopted, and none serves yet.
+pub(crate) fn awaits_quorum(s: &ClusterSituation) -> bool {
+    newly_adopted(s).next().is_some() && s.serving() == 0
+}
+
 /// The message while no adopted member serves yet.
 pub(crate) fn awaiting_quorum(s: &ClusterSituation) -> Option<String> {
-    let names =
-        list(adopted(s).filter(|m| !s.is_formed() || is_unconfirmed(m)).map(|m| m.member.name.to_string()));
-    (!names.is_empty() && s.serving() == 0).then(|| {
+    awaits_quorum(s).then(|| {
+let names = list(newly_adopted(s).map(|m| m.member.name.to_string()));
         let last = if s.is_formed() || cluster_id(s).is_some() {
             format!(
                 "recover from one member with `kubectl etcd recover {} --from MEMBER --force`, which loses the writes that only the others had",

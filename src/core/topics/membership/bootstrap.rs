@@ -3,7 +3,6 @@
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete, delete_lost},
-    condition::ReasonMessage,
     lost::lost_volume,
     reason::Reason,
     record::Derived,
@@ -65,18 +64,4 @@ pub(crate) fn duplicate_seed(s: &ClusterSituation) -> Option<&MemberFacts> {
     let rank =
         |m: &&MemberFacts| (m.member.recorded.pvc_uid.is_none(), m.member.created, m.member.name.clone());
     if seeds().count() < 2 { None } else { seeds().max_by_key(rank) }
-}
-
-/// Halts an unformed cluster if the seed's address reports another cluster ID than the seed would get. Pod addresses are
-/// reused, and a recorded cluster ID is never questioned again.
-pub(crate) fn foreign_cluster_at_seed(s: &ClusterSituation) -> Option<ReasonMessage> {
-    let seed = s.staying().find(|m| m.member.seed && !s.is_formed())?;
-    let answered = seed.probe.status()?.cluster_id;
-    let facts = || {
-        format!(
-            "the first member {} reports cluster ID {answered}, but {} is expected. All changes have stopped. Find out which cluster runs at its address",
-            seed.member.name, seed.member.seed_cluster_id
-        )
-    };
-    (answered != seed.member.seed_cluster_id).then(|| (Reason::ForeignClusterID, facts()))
 }

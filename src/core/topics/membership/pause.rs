@@ -85,17 +85,33 @@ pub fn is_paused(s: &ClusterSituation) -> bool {
     }
 }
 
-/// The message while the members stop for a pause, or start after one and are not late.
-pub(crate) fn transition(s: &ClusterSituation) -> Option<ReasonMessage> {
+/// The members stop for a pause, or start after one.
+#[derive(Clone, Copy)]
+pub(crate) enum Transition {
+    Stopping,
+    Starting,
+}
+
+impl Transition {
+    pub(crate) fn notice(self) -> ReasonMessage {
+        match self {
+            Self::Stopping => (Reason::Dormant, "the members stop, because replicas is 0".into()),
+            Self::Starting => {
+                (Reason::MemberWoken, "the members start with the data of the paused cluster".into())
+            }
+        }
+    }
+}
+
+/// None if the members neither stop nor start, or if their start is late.
+pub(crate) fn transition(s: &ClusterSituation) -> Option<Transition> {
     own(s).next().filter(|_| s.is_formed())?;
     if s.cluster.replicas == 0 {
-        let stops = own(s).any(|m| m.member.dormant);
-        return stops.then(|| (Reason::Dormant, "the members stop, because replicas is 0".into()));
+        return own(s).any(|m| m.member.dormant).then_some(Transition::Stopping);
     }
     let is_late = own(s).any(|m| m.pod.present().is_some_and(|pod| s.now.since(pod.created) >= STUCK));
     let starts = s.serving() < s.voters().count().max(1);
-    (s.cluster.was_scaled_to_zero && starts && !is_late)
-        .then(|| (Reason::MemberWoken, "the members start with the data of the paused cluster".into()))
+    (s.cluster.was_scaled_to_zero && starts && !is_late).then_some(Transition::Starting)
 }
 
 /// Says where the data of a paused cluster is.

@@ -5,6 +5,7 @@ use crate::{
     api::exceeds_quota,
     certificates::Port,
     evidence::lost_copy,
+    ids::MemberName,
     record::{InPlace, RestoreStage},
     running::has_ended,
     situation::{ClusterSituation, MemberFacts},
@@ -26,25 +27,32 @@ pub(super) fn may_stop_members(s: &ClusterSituation) -> bool {
     s.staged.as_deref().is_some_and(is_ready) && later_obstacle(s).is_none()
 }
 
-/// What would block the restore once the old members are stopped. A cluster that does not serve has nothing to lose.
-fn later_obstacle(s: &ClusterSituation) -> Option<String> {
+/// What would block the restore once the old members are stopped.
+#[derive(Debug, thiserror::Error)]
+enum LaterObstacle<'a> {
+    #[error(
+        "member {0} does not answer, so its Pod may never stop. If its node is down, make sure that the machine is off, then delete its Node"
+    )]
+    SilentMember(&'a MemberName),
+    #[error("the new member cannot start without Secret {0}")]
+    SecretLost(&'a str),
+    #[error("the new member cannot start without the key of options.jwt")]
+    JwtKeyMissing,
+}
+
+/// None for a cluster that does not serve, because it has nothing to lose.
+fn later_obstacle(s: &ClusterSituation) -> Option<LaterObstacle<'_>> {
     let staged = s.staged.as_ref().filter(|_| s.serving() > 0)?;
     let hangs = |pod: &PodView| !has_ended(pod) && (pod.deleting || (pod.started && !pod.crashes()));
     if let Some(m) = s.members.iter().find(|m| m.probe.is_silent() && m.pod.present().is_some_and(hangs)) {
-        return Some(format!(
-            "member {} does not answer, so its Pod may never stop. If its node is down, make sure that the machine is off, then delete its Node",
-            m.member.name
-        ));
+        return Some(LaterObstacle::SilentMember(&m.member.name));
     }
     let lost = Port::ALL.iter().find_map(|port| {
         let (view, secret) = (s.cluster.tls.port(*port)?, staged.member.blueprint.tls.port(*port));
         secret.filter(|_| lost_copy::is_lost(view, secret))
     });
-    let lost = lost.map(|secret| format!("the new member cannot start without Secret {secret}"));
-    lost.or_else(|| {
-        lost_copy::lacks_jwt_key(s)
-            .then(|| "the new member cannot start without the key of options.jwt".into())
-    })
+    lost.map(|secret| LaterObstacle::SecretLost(secret))
+        .or_else(|| lost_copy::lacks_jwt_key(s).then_some(LaterObstacle::JwtKeyMissing))
 }
 
 /// Whether the restore Pod cannot run for lack of something that the old Pods take.
@@ -62,11 +70,12 @@ fn lacks_room(m: &MemberFacts) -> bool {
 /// The observed problem of the current stage.
 pub(super) fn problem(s: &ClusterSituation, r: &InPlace) -> Option<String> {
     let staged = s.staged.as_deref()?;
+    let later = || later_obstacle(s).map(|obstacle| obstacle.to_string());
     match r.stage {
-        RestoreStage::Preparing => of_member(s, r, staged).or_else(|| later_obstacle(s)),
+        RestoreStage::Preparing => of_member(s, r, staged).or_else(later),
         RestoreStage::Saving => {
             let of_member = || of_member(s, r, staged).filter(|_| !may_stop_members(s));
-            of_snapshot(s, r).or_else(|| later_obstacle(s)).or_else(of_member)
+            of_snapshot(s, r).or_else(later).or_else(of_member)
         }
         RestoreStage::Starting => of_member(s, r, staged),
         _ => None,

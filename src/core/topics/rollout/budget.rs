@@ -112,7 +112,7 @@ fn count_with_rollout(s: &ClusterSituation, next: &Blueprint) -> Option<u64> {
     let old = s.target().filter(|old| (&old.pod, old.version) != (&next.pod, next.version))?;
     let next =
         Blueprint { quota: old.quota.max(asked_quota(s, s.cluster.recorded.derived.quota)), ..next.clone() };
-    let is_due = next.snapshot_count.is_none() && wal_exceeds(&next, next.size?).is_some();
+    let is_due = next.snapshot_count.is_none() && may_wal_overflow(&next, next.size?);
     snapshot_count_for(&next).filter(|_| is_due && log_padding::is_possible(s) == Some(true))
 }
 
@@ -238,16 +238,22 @@ fn quota_exceeds(s: &ClusterSituation, target: &Blueprint, size: u64) -> Option<
     Some((Reason::QuotaExceedsStorage, message))
 }
 
+/// Whether large writes could fill a volume of this size with the WAL, and a lower snapshot count would help.
+fn may_wal_overflow(target: &Blueprint, size: u64) -> bool {
+    let count = log_padding::snapshot_count(target);
+    snapshot_count_for(target).is_some_and(|fits| count > fits)
+        && count.saturating_mul(target.max_request)
+            > disk::room_for_entries(size, target.quota, target.wal_bytes())
+}
+
 fn wal_exceeds(target: &Blueprint, size: u64) -> Option<ReasonMessage> {
-    let (count, fits) = (log_padding::snapshot_count(target), snapshot_count_for(target)?);
+    let fits = snapshot_count_for(target).filter(|_| may_wal_overflow(target, size))?;
+    let count = log_padding::snapshot_count(target);
     let room = disk::room_for_entries(size, target.quota, target.wal_bytes());
-    let message = || {
-        format!(
-            "etcd keeps the last {count} writes in its WAL, and the volumes have {} MiB for them. Writes that average more than {} KiB fill the disks of all members, and then etcd exits. Set options.snapshotCount to {fits}, which restarts the members",
-            room / MIB,
-            room / count / 1024,
-        )
-    };
-    (count > fits && count.saturating_mul(target.max_request) > room)
-        .then(|| (Reason::WalExceedsStorage, message()))
+    let message = format!(
+        "etcd keeps the last {count} writes in its WAL, and the volumes have {} MiB for them. Writes that average more than {} KiB fill the disks of all members, and then etcd exits. Set options.snapshotCount to {fits}, which restarts the members",
+        room / MIB,
+        room / count / 1024
+    );
+    Some((Reason::WalExceedsStorage, message))
 }

@@ -14,6 +14,7 @@ use crate::{
     running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
     state::MemberState::BackOff,
+    termination_message::is_incompatible,
     version::EtcdVersion,
     view::{ClusterView, PodFailure, PodView},
 };
@@ -73,15 +74,24 @@ pub fn awaits_status(cluster: &ClusterView, m: &MemberFacts) -> bool {
     enabled(m).is_some() || target(cluster).is_some_and(|to| ran(m) > Some(to))
 }
 
-/// Why `has` is not downgraded to `wanted`, if the annotation does not name that minor.
-pub(crate) fn unconfirmed(cluster: &ClusterView, has: EtcdVersion, wanted: EtcdVersion) -> Option<String> {
-    (cluster.allowed_downgrade != Some(wanted.minor_release())).then(|| {
-        format!(
-            "etcd {has} cannot be downgraded to {wanted} without confirmation. A downgrade migrates the data of all members and restarts each one, and clients lose the features of 3.{newer}. If it fails, you may need a snapshot from before the downgrade. Take a snapshot, then confirm with the annotation etcd-operator.cozystack.io/allow-downgrade-to=3.{older}. Or set version to a 3.{newer} release",
-            newer = has.minor,
-            older = wanted.minor
-        )
-    })
+/// A downgrade to a minor that the annotation does not name.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "etcd {has} cannot be downgraded to {wanted} without confirmation. A downgrade migrates the data of all members and restarts each one, and clients lose the features of 3.{newer}. If it fails, you may need a snapshot from before the downgrade. Take a snapshot, then confirm with the annotation etcd-operator.cozystack.io/allow-downgrade-to=3.{older}. Or set version to a 3.{newer} release",
+    newer = .has.minor,
+    older = .wanted.minor
+)]
+pub(crate) struct Unconfirmed {
+    has: EtcdVersion,
+    wanted: EtcdVersion,
+}
+
+pub(crate) fn unconfirmed(
+    cluster: &ClusterView,
+    has: EtcdVersion,
+    wanted: EtcdVersion,
+) -> Option<Unconfirmed> {
+    (cluster.allowed_downgrade != Some(wanted.minor_release())).then_some(Unconfirmed { has, wanted })
 }
 
 /// The next step while the target cannot start.
@@ -91,7 +101,7 @@ enum DowngradeStep<'a> {
     /// etcd migrates the storage of this member: down after the downgrade was enabled, up after an upgrade or a cancellation.
     Migrate(&'a MemberFacts),
     /// The annotation is missing.
-    Confirm(String),
+    Confirm(Unconfirmed),
     Enable,
 }
 
@@ -123,9 +133,7 @@ fn must_cancel(s: &ClusterSituation) -> bool {
     if let Some(joiner) = s.staying().find(is_new) {
         // 3.5 does not report a downgrade, so the new member's crash may be the only sign.
         let kept_out = |pod: &PodView| match &pod.trouble {
-            Some(PodFailure::CrashLooping(message)) => {
-                message.contains("incompatible with current running cluster")
-            }
+            Some(PodFailure::CrashLooping(message)) => is_incompatible(message),
             _ => false,
         };
         return enabled.next().is_some() || (s.serving() > 0 && joiner.pod.present().is_some_and(kept_out));
@@ -157,7 +165,7 @@ pub fn prepare(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// Why an accepted downgrade has stopped: its confirmation was removed.
 pub(crate) fn refused(s: &ClusterSituation) -> Option<String> {
     match step(s, pending(s).filter(|to| is_wanted(s, *to))?) {
-        DowngradeStep::Confirm(message) => Some(message),
+        DowngradeStep::Confirm(unconfirmed) => Some(unconfirmed.to_string()),
         DowngradeStep::Serve(_) | DowngradeStep::Migrate(_) | DowngradeStep::Enable => None,
     }
 }
@@ -176,7 +184,7 @@ pub(crate) fn waits_for(s: &ClusterSituation) -> Option<String> {
             "the downgrade to 3.{minor} waits until etcd has migrated the storage of member {}. If this takes minutes, see that member's log, or set version back",
             m.member.name
         ),
-        DowngradeStep::Confirm(message) => message,
+        DowngradeStep::Confirm(unconfirmed) => unconfirmed.to_string(),
         DowngradeStep::Enable => format!(
             "the operator validates and enables etcd's downgrade to 3.{minor}. If this takes minutes, see the Events of this EtcdCluster"
         ),

@@ -141,9 +141,6 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (grows_first, &[Routine]),
 ];
 
-/// In the kubelet's errors about a container's configuration. Its other errors come from the runtime of one node.
-const CONFIG_ERRORS: [&str; 4] = ["secret \"", "configmap \"", "couldn't find key", "runAsNonRoot"];
-
 /// The first hold of this update.
 pub(super) fn first(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
     let mut checks = CHECKS.iter().filter(|(_, applies)| applies.contains(&update.urgency));
@@ -225,10 +222,7 @@ fn jwt_key_missing(s: &ClusterSituation, _: &Update<'_>) -> Option<Hold> {
 
 /// Every kubelet would refuse this member's next container too. No dry run shows that.
 fn container_refused(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
-    let is_refused = |m: &&MemberFacts| match m.trouble() {
-        Some(PodFailure::CannotStart(why)) => CONFIG_ERRORS.iter().any(|error| why.contains(error)),
-        _ => false,
-    };
+    let is_refused = |m: &&MemberFacts| matches!(m.trouble(), Some(PodFailure::Misconfigured(_)));
     let refused = others(s, update).filter(|m| s.is_restarting(m)).find(is_refused)?;
     Some(Hold::ContainerRefused(refused.member.name.clone()))
 }

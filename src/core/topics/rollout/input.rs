@@ -4,14 +4,14 @@ use super::{
     drift,
     holds::{self, Hold, Update, Urgency},
     metadata, pod_budget,
-    policy::{self, Member, Phase, Revision, Rollout, State},
+    policy::{self, Member, Revision, Rollout, RolloutPhase, State},
     volume_expansion,
 };
 use crate::{
     disk,
     etcd::{Alarm, quorum},
     evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
-    health::{self, Direction},
+    health::{self, Direction, Unhealthy},
     reason::Reason,
     running::{STUCK, has_outdated_pod, is_out, is_up, must_run, predates_metadata},
     situation::{ClusterSituation, MemberFacts},
@@ -31,7 +31,7 @@ pub(super) struct Entry<'a> {
 /// The input of the policy.
 pub(super) struct Input<'a> {
     s: &'a ClusterSituation,
-    phase: Phase,
+    phase: RolloutPhase,
     pub entries: Vec<Entry<'a>>,
 }
 
@@ -58,30 +58,31 @@ impl<'a> Input<'a> {
         let (voters, has_quorum) = (self.s.voters().count(), self.s.has_quorum());
         let has_spare = voters > quorum(voters);
         // No voter restarts for labels and annotations before they have failed.
-        let is_for_voters = self.phase != Phase::FirstAttempt || !metadata::is_all_that_differs(self.s);
+        let is_for_voters =
+            self.phase != RolloutPhase::FirstAttempt || !metadata::is_all_that_differs(self.s);
         let can_spare = has_spare && is_for_voters && !self.s.is_outside_window();
         policy::decide(Rollout { members: &members, phase: self.phase, has_quorum, has_spare, can_spare })
     }
 }
 
-fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> Phase {
-    let Some(good) = s.cluster.recorded.last_good.as_deref() else { return Phase::FirstAttempt };
+fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> RolloutPhase {
+    let Some(good) = s.cluster.recorded.last_good.as_deref() else { return RolloutPhase::FirstAttempt };
     // New labels and annotations restart nothing, so their trial begins when a Pod that was created with them fails.
     let fails_with_metadata = |e: &Entry<'_>| e.seen.failed && health::has_new_metadata(s, e.update.member);
     match (&good.rollback, good.retry) {
-        (Some(_), Some(retry)) if retry.after <= s.now => Phase::RetryDue,
-        (Some(_), _) => Phase::Paused,
-        _ if !health::is_on_trial(s) && !entries.iter().any(fails_with_metadata) => Phase::Proved,
-        (None, Some(_)) => Phase::Retry,
-        (None, None) => Phase::FirstAttempt,
+        (Some(_), Some(retry)) if retry.after <= s.now => RolloutPhase::RetryDue,
+        (Some(_), _) => RolloutPhase::Paused,
+        _ if !health::is_on_trial(s) && !entries.iter().any(fails_with_metadata) => RolloutPhase::Proved,
+        (None, Some(_)) => RolloutPhase::Retry,
+        (None, None) => RolloutPhase::FirstAttempt,
     }
 }
 
 fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) -> Entry<'a> {
-    let (state, failed, due) = (state(s, m), has_failed(s, m), reason(s, m));
+    let (state, failed, due) = (state(s, m), counts_as_failed(s, m), reason(s, m));
     let (revision, is_paused) = (revision(s, wanted, m), s.cluster.recorded.pause().is_some());
     let has_wanted = revision == if is_paused { Revision::LastGood } else { Revision::Target };
-    let full = !is_down(s, m) && may_end_nospace(s, m);
+    let full = !is_out_of_service(s, m) && may_end_nospace(s, m);
     let urgency = match state {
         State::Permitted => Urgency::Permitted,
         State::Failing | State::Down | State::Lost => Urgency::Down,
@@ -127,7 +128,7 @@ fn is_withdrawn(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether no quorum counts on the member, or a restart or a rejected certificate has left it unable to serve. In the second
 /// case it may know the leader, so the guard judges its next restart.
-fn is_down(s: &ClusterSituation, m: &MemberFacts) -> bool {
+fn is_out_of_service(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_rejected = s.cluster.recorded.rejected.iter().any(|rejected| rejected.member == m.member.name);
     let is_suspect = (m.member.permit.is_some() || is_rejected) && !m.awaits_restart();
     let has_not_run = m.probe.status().is_none() && m.pod.present().is_some_and(|pod| !pod.has_run());
@@ -137,20 +138,22 @@ fn is_down(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 fn state(s: &ClusterSituation, m: &MemberFacts) -> State {
-    match is_down(s, m) {
+    match is_out_of_service(s, m) {
         true if m.state == MemberState::Lost => State::Lost,
         true if m.crashes() || m.probe.status().is_some() => State::Failing,
         true => State::Down,
         false if m.pod.present().is_some_and(|pod| pod.deleting) => State::Starting,
         false if m.awaits_restart() || is_withdrawn(s, m) => State::Permitted,
-        false if has_failed(s, m) && !m.probe.serves() => State::Failing,
-        false if m.member.permit.is_none() && (has_failed(s, m) || unhealthy(s, m).is_none()) => State::Ready,
+        false if counts_as_failed(s, m) && !m.probe.serves() => State::Failing,
+        false if m.member.permit.is_none() && (counts_as_failed(s, m) || unhealthy(s, m).is_none()) => {
+            State::Ready
+        }
         false => State::Starting,
     }
 }
 
 /// Why the member is not Ready. A broken link counts against the end that has failed or has an abandoned revision, if only one does.
-pub(super) fn unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+pub(super) fn unhealthy<'a>(s: &'a ClusterSituation, m: &'a MemberFacts) -> Option<Unhealthy<'a>> {
     let is_suspect = |end: &MemberFacts| {
         end.has_failed() || (health::has_left_good(s, end) && !health::has_target(s, end))
     };
@@ -160,7 +163,7 @@ pub(super) fn unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String>
 
 /// Whether the member has failed with its present spec. Without a quorum, one that is leaving is needed, and a new one cannot
 /// start with any spec.
-fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+fn counts_as_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let counts = if s.has_quorum() { m.member.stays() } else { m.member.had_data() };
     m.has_failed() && counts
 }
@@ -198,7 +201,7 @@ fn revision(s: &ClusterSituation, wanted: &Blueprint, m: &MemberFacts) -> Revisi
 
 /// Why the member needs a new Pod.
 fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
-    if m.pod.present().is_none() || (m.awaits_restart() && !is_down(s, m)) {
+    if m.pod.present().is_none() || (m.awaits_restart() && !is_out_of_service(s, m)) {
         return drift::to_update(s, m).filter(|_| s.cluster.is_rolling_update);
     }
     let may_renew = rolls(s) && !m.awaits_restart();
@@ -206,9 +209,9 @@ fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let for_metadata = may_renew && metadata::may_hold_up(s, m);
     let due = drift::due(s, m).or(grows.then_some(Reason::VolumeGrows));
     let only_restarts = |why: &Reason| matches!(why, Reason::RestartRequested | Reason::ClientRemoved);
-    let due = due.filter(|why| !only_restarts(why) || can_restart(m) || !is_down(s, m));
+    let due = due.filter(|why| !only_restarts(why) || can_restart(m) || !is_out_of_service(s, m));
     let due = due.or(for_metadata.then_some(Reason::SpecChanged));
-    if is_down(s, m) { due.or_else(|| has_outgrown_tmpfs(s, m)) } else { due }
+    if is_out_of_service(s, m) { due.or_else(|| has_outgrown_tmpfs(s, m)) } else { due }
 }
 
 /// A requested restart would lose data in memory, so it waits until the member can be replaced.

@@ -165,7 +165,7 @@ pub(crate) fn held(s: &ClusterSituation) -> Option<String> {
             _ if m.keeps_its_pod() => Some(format!("member {} goes first", m.member.name)),
             Urgency::NoSpace if !other.seen.restarted => None,
             _ if s.is_restarting(m) => Some(format!("member {} is being restarted", m.member.name)),
-            _ => input::unhealthy(s, m),
+            _ => input::unhealthy(s, m).map(|why| why.to_string()),
         }
     };
     let mut others: Vec<&Entry<'_>> = others.collect();

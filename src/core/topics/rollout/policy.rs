@@ -1,6 +1,6 @@
 //! The five rules of a rollout. They see only the types of this file, so `tests/policy` can try them in every situation.
 
-use self::{Phase::*, Revision::*, State::*};
+use self::{Revision::*, RolloutPhase::*, State::*};
 
 /// Which settings a member has, of those that can be taken back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -55,7 +55,7 @@ pub struct Member {
 
 /// How far the rollout is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Phase {
+pub enum RolloutPhase {
     /// There is nothing to go back to.
     Proved,
     /// No member has failed with the target yet.
@@ -74,7 +74,7 @@ pub struct Rollout<'a> {
     /// Among equals, the first goes first.
     pub members: &'a [Member],
     /// The phase.
-    pub phase: Phase,
+    pub phase: RolloutPhase,
     /// Whether a majority of the voters serve.
     pub has_quorum: bool,
     /// Whether there are more voters than a quorum.

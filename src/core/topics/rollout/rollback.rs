@@ -90,7 +90,7 @@ fn before_edit<'a>(s: &'a ClusterSituation, next: &Blueprint, drift: Option<Drif
 }
 
 /// Why the rollout is not finished although every member has the target.
-pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
+pub(crate) fn unproved(s: &ClusterSituation) -> Option<health::Unhealthy<'_>> {
     s.voters().filter(|_| is_on_trial(s)).find_map(|m| health::unhealthy(s, m))
 }
 

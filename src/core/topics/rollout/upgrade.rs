@@ -127,11 +127,39 @@ fn awaits_voters(s: &ClusterSituation) -> Option<(EtcdVersion, ReasonMessage)> {
     (!has_begun && !accepted && s.is_formed()).then(|| (has, (Reason::UpgradeHeldBack, message())))
 }
 
+/// Why a version is refused.
+#[derive(Debug, thiserror::Error)]
+enum VersionRefusal<'a> {
+    #[error("etcd {oldest} cannot be upgraded to {wanted}: etcd moves one minor at a time. Set version to a {}.{} release first", .oldest.major, .oldest.minor + 1)]
+    UpgradeSkipsMinor { oldest: EtcdVersion, wanted: EtcdVersion },
+    #[error("etcd {newest} cannot be downgraded to {wanted}: etcd moves one minor at a time. Bring all members to a 3.{} release first", .newest.minor - 1)]
+    DowngradeSkipsMinor { newest: EtcdVersion, wanted: EtcdVersion },
+    #[error("etcd {newest} cannot be downgraded to {wanted}: only {least} and newer can run beside 3.{}. Set version to {least} or a newer 3.{}", .newest.minor, .least.minor)]
+    DowngradeToOldPatch { newest: EtcdVersion, wanted: EtcdVersion, least: EtcdVersion },
+    #[error(transparent)]
+    DowngradeUnconfirmed(downgrade::Unconfirmed),
+    #[error(
+        "member {name} runs etcd {oldest}. Before {SAFE_FOR_3_6}, an upgrade to 3.6 can bring removed members back. Set version to {least} or a newer 3.5 first"
+    )]
+    MayReviveMembers { name: &'a MemberName, oldest: EtcdVersion, least: EtcdVersion },
+    #[error("member {name} runs etcd {oldest}. etcd supports an upgrade to 3.{} only from {least} or newer. Set version to {least} or a newer 3.{} first", .wanted.minor, .least.minor)]
+    UpgradeFromOldPatch { name: &'a MemberName, oldest: EtcdVersion, wanted: EtcdVersion, least: EtcdVersion },
+    #[error(
+        "members have a snapshotCount of {count}, and etcd {wanted} can crash on the older entries of a raft log that long. Set options.snapshotCount to {SNAPSHOT_COUNT_3_5} or less. The upgrade begins when all members have that setting"
+    )]
+    LogTooLong { count: u64, wanted: EtcdVersion },
+}
+
+/// The reason and message for a refused version.
+pub fn refused(s: &ClusterSituation) -> Option<ReasonMessage> {
+    refusal(s).map(|refusal| (Reason::VersionStepRefused, refusal.to_string()))
+}
+
 /// Why the spec's version is refused. None if it is allowed or unchanged.
 ///
 /// etcd allows any move between patches, and one minor at a time. Its cluster version is that of its oldest member, and no
 /// member starts below that without a downgrade.
-pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
+fn refusal(s: &ClusterSituation) -> Option<VersionRefusal<'_>> {
     let target = s.cluster.recorded.target.as_ref()?;
     let wanted = s.cluster.blueprint.version?;
     if target.blueprint.version == Some(wanted) || !s.is_formed() {
@@ -149,72 +177,53 @@ pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
     let is_raised = stores_newer(s, wanted.minor_release())
         || may_be_raised
         || all.iter().all(|(m, _)| downgrade::may_run(m) > Some(wanted.minor_release()));
-    let message = if has.0 != wants.0 || wants.1 > has.1 + 1 {
-        format!(
-            "etcd {oldest} cannot be upgraded to {wanted}: etcd moves one minor at a time. Set version to a {}.{} release first",
-            has.0,
-            has.1 + 1
-        )
+    if has.0 != wants.0 || wants.1 > has.1 + 1 {
+        Some(VersionRefusal::UpgradeSkipsMinor { oldest, wanted })
     } else if wants < has || is_raised {
         let configured = all.iter().filter_map(|(m, _)| m.member.blueprint.version);
         let newest = all.iter().map(|(_, version)| *version).chain(configured).max()?;
-        downgrade_refused(s, newest, wanted)?
+        downgrade_refused(s, newest, wanted)
     } else if wants > has {
         let has_begun = all.iter().any(|(_, version)| version.minor == wanted.minor);
-        upgrade_refused(&all, wanted, has_begun)
-            .or_else(|| log_too_long(&all, wanted).filter(|_| !has_begun))?
+        upgrade_refused(&all, wanted, has_begun).or_else(|| log_too_long(&all, wanted).filter(|_| !has_begun))
     } else {
-        return None;
-    };
-    Some((Reason::VersionStepRefused, message))
+        None
+    }
 }
 
-fn downgrade_refused(s: &ClusterSituation, newest: EtcdVersion, wanted: EtcdVersion) -> Option<String> {
+fn downgrade_refused(
+    s: &ClusterSituation,
+    newest: EtcdVersion,
+    wanted: EtcdVersion,
+) -> Option<VersionRefusal<'static>> {
     if wanted.minor + 1 < newest.minor {
-        return Some(format!(
-            "etcd {newest} cannot be downgraded to {wanted}: etcd moves one minor at a time. Bring all members to a 3.{} release first",
-            newest.minor - 1
-        ));
+        return Some(VersionRefusal::DowngradeSkipsMinor { newest, wanted });
     }
     // A downgrade that fails halfway is rolled back by an upgrade.
     if let Some(least) = min_patch(wanted) {
-        return Some(format!(
-            "etcd {newest} cannot be downgraded to {wanted}: only {least} and newer can run beside 3.{}. Set version to {least} or a newer 3.{}",
-            newest.minor, least.minor
-        ));
+        return Some(VersionRefusal::DowngradeToOldPatch { newest, wanted, least });
     }
-    downgrade::unconfirmed(&s.cluster, newest, wanted)
+    downgrade::unconfirmed(&s.cluster, newest, wanted).map(VersionRefusal::DowngradeUnconfirmed)
 }
 
-fn upgrade_refused(
-    all: &[(&MemberFacts, EtcdVersion)],
+fn upgrade_refused<'a>(
+    all: &[(&'a MemberFacts, EtcdVersion)],
     wanted: EtcdVersion,
     has_begun: bool,
-) -> Option<String> {
-    let (m, oldest) = all.iter().min_by_key(|(_, version)| *version)?;
-    let (name, least) = (&m.member.name, min_patch(*oldest)?);
-    if *oldest < SAFE_FOR_3_6 {
-        return Some(format!(
-            "member {name} runs etcd {oldest}. Before {SAFE_FOR_3_6}, an upgrade to 3.6 can bring removed members back. Set version to {least} or a newer 3.5 first"
-        ));
+) -> Option<VersionRefusal<'a>> {
+    let &(m, oldest) = all.iter().min_by_key(|(_, version)| *version)?;
+    let (name, least) = (&m.member.name, min_patch(oldest)?);
+    if oldest < SAFE_FOR_3_6 {
+        return Some(VersionRefusal::MayReviveMembers { name, oldest, least });
     }
     // An upgrade that began under older rules can be corrected and finished.
-    (!has_begun).then(|| {
-        format!(
-            "member {name} runs etcd {oldest}. etcd supports an upgrade to 3.{} only from {least} or newer. Set version to {least} or a newer 3.{} first",
-            wanted.minor, least.minor
-        )
-    })
+    (!has_begun).then_some(VersionRefusal::UpgradeFromOldPatch { name, oldest, wanted, least })
 }
 
 /// Padding has a limit, so that no spec makes the operator write without end.
-fn log_too_long(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> Option<String> {
+fn log_too_long(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> Option<VersionRefusal<'static>> {
     let count = all.iter().filter_map(|(m, _)| m.member.blueprint.snapshot_count).max()?;
-    (count > SNAPSHOT_COUNT_3_5).then(|| {
-        format!(
-            "members have a snapshotCount of {count}, and etcd {wanted} can crash on the older entries of a raft log that long. Set options.snapshotCount to {SNAPSHOT_COUNT_3_5} or less. The upgrade begins when all members have that setting"
-        )
-    })
+    (count > SNAPSHOT_COUNT_3_5).then_some(VersionRefusal::LogTooLong { count, wanted })
 }
 
 /// Whether this member has yet to serve with `version`. A wrong version may have broken the member, so a correction does not
@@ -232,7 +241,7 @@ fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, Etc
     let under_way = s.followed().is_some() && s.staying().any(|m| is_upgrading(m, from));
     let is_held = || {
         s.rollback().is_some()
-            || refused(s).is_some()
+            || refusal(s).is_some()
             || awaits_window(s).is_some()
             || (can_begin(s) == Some(false) && awaits_voters(s).is_some())
     };

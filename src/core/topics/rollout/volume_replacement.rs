@@ -12,6 +12,7 @@ use crate::{
     disk::{self, MIB},
     etcd::Alarm,
     evidence::volume_drift::{is_to_be_replaced, needs_another_volume, needs_larger_tmpfs},
+    ids::MemberName,
     reason::Reason,
     record::VolumeReplacement,
     running::{largest_database, ready},
@@ -26,21 +27,26 @@ fn affected<'a>(s: &'a ClusterSituation, wanted: &'a Blueprint) -> impl Iterator
     s.voters().filter(move |m| needs_another_volume(s, m, wanted))
 }
 
-/// Why the data would not fit on the wanted volumes. The file size counts, not the bytes in use: a successor receives the
-/// free pages too.
-fn does_not_fit(s: &ClusterSituation, wanted: &Blueprint) -> Option<String> {
+/// A database that is too large for the wanted volumes. Sizes are in MiB.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "no volume is replaced: the database of member {member} takes {file} MiB. With room for a defragmentation and etcd's WAL it needs volumes of {needed}Mi, not {size}Mi. Raise storage.size, or set storage back. Or delete keys, compact (which destroys the history of all keys) and defragment: the change continues when the data fits"
+)]
+struct Misfit<'a> {
+    member: &'a MemberName,
+    file: u64,
+    needed: u64,
+    size: u64,
+}
+
+/// None if the data fits on the wanted volumes. The file size counts, not the bytes in use: a successor receives the free pages too.
+fn does_not_fit<'a>(s: &'a ClusterSituation, wanted: &Blueprint) -> Option<Misfit<'a>> {
     affected(s, wanted).find(|m| !needs_larger_tmpfs(m, wanted))?;
     let (m, file) = largest_database(s)?;
     // A tenth stays free, or the next writes would raise the alarm NOSPACE.
     let (needed, size) =
         (disk::needed_mib(file.div_ceil(9).saturating_mul(10), wanted.wal), wanted.size? / MIB);
-    (size < needed).then(|| {
-        format!(
-            "no volume is replaced: the database of member {} takes {} MiB. With room for a defragmentation and etcd's WAL it needs volumes of {needed}Mi, not {size}Mi. Raise storage.size, or set storage back. Or delete keys, compact (which destroys the history of all keys) and defragment: the change continues when the data fits",
-            m.member.name,
-            file.div_ceil(MIB),
-        )
-    })
+    (size < needed).then(|| Misfit { member: &m.member.name, file: file.div_ceil(MIB), needed, size })
 }
 
 fn differ(one: &Blueprint, other: &Blueprint) -> bool {
@@ -76,9 +82,9 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
     let begins = is_edit(s, had, &wanted);
     let old = old_volumes(s, &wanted).filter(|_| begins || under_way(s).is_some())?;
     let (kept, why) = match does_not_fit(s, &wanted) {
-        Some(message) => {
+        Some(misfit) => {
             let still_fits = begins && (under_way(s).is_none() || does_not_fit(s, had).is_none());
-            (if still_fits { had } else { old }, (Reason::StorageChangeRefused, message))
+            (if still_fits { had } else { old }, (Reason::StorageChangeRefused, misfit.to_string()))
         }
         None if begins && !grows_a_voter(s, had, &wanted) && ready(s).is_none_or(|serving| serving == 0) => {
             let message = "the change of storage waits until a voter serves, because the size of the data must be checked first";
@@ -216,6 +222,11 @@ pub(crate) fn add_successor(s: &ClusterSituation) -> Option<ClusterDecision> {
     } else {
         ClusterDecision::Wait(Wait::NotKnownYet)
     })
+}
+
+/// Whether a voter has yet to get its new volume.
+pub(crate) fn has_members_left(s: &ClusterSituation) -> bool {
+    under_way(s).is_some_and(|wanted| affected(s, wanted).next().is_some())
 }
 
 /// Which members are left to replace, and what a successor waits for. None if none is left.

@@ -280,7 +280,7 @@ pub(crate) fn restart(s: &MemberSituation) -> Option<MemberDecision> {
 }
 
 /// Which members have yet to restart, and whether the operator or the user restarts them.
-fn pending(s: &ClusterSituation) -> Option<String> {
+fn describe_pending_restarts(s: &ClusterSituation) -> Option<String> {
     let members: Vec<&MemberFacts> = recorded_pods(s).iter().filter_map(|stale| remains(s, stale)).collect();
     let next = recorded_pods(s).iter().find(|stale| stale.ready && remains(s, stale).is_some());
     let stuck = next.and_then(|own| awaited(s, own)).filter(|m| m.is_stalled() || m.refused.is_some());
@@ -299,8 +299,10 @@ fn pending(s: &ClusterSituation) -> Option<String> {
 
 /// The warning while restarts are pending.
 pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
-    let message =
-        format!("the operator has replaced the certificates of all members at once. The {}", pending(s)?);
+    let message = format!(
+        "the operator has replaced the certificates of all members at once. The {}",
+        describe_pending_restarts(s)?
+    );
     Some((Reason::CertificatesReplaced, message))
 }
 
@@ -325,7 +327,8 @@ pub(crate) fn refuses_clients(s: &ClusterSituation) -> Option<ReasonMessage> {
         return Some((Reason::CertificateExpired, message));
     }
     recorded(s).filter(|repair| repair.outage && repair.ports.contains(&Port::Client))?;
-    let message = pending(s).unwrap_or_else(|| "the members' certificates are being replaced".to_owned());
+    let message = describe_pending_restarts(s)
+        .unwrap_or_else(|| "the members' certificates are being replaced".to_owned());
     Some((Reason::CertificatesReplaced, format!("new client connections fail, because {message}")))
 }
 

@@ -13,6 +13,7 @@ use crate::{
     condition::ReasonMessage,
     guard::Change,
     health,
+    ids::MemberName,
     reason::Reason,
     record::Pass,
     situation::{ClusterSituation, MemberFacts, MemberSituation},
@@ -135,24 +136,51 @@ pub(crate) fn pass(s: &ClusterSituation, to: &MemberTls) -> Option<Pass> {
     pass
 }
 
-/// What the user must do before the next pass of this port.
-fn held(s: &ClusterSituation, port: Port) -> Option<ReasonMessage> {
+/// What the user must do before the next pass of a port.
+enum TlsHold<'a> {
+    ConfirmTurnOff(Port),
+    /// Confirm that all clients use this stage.
+    ConfirmClients(Stage),
+    /// Replace this member, whose DNS name certificates may not cover.
+    ReplaceMember(&'a MemberName),
+}
+
+impl TlsHold<'_> {
+    fn notice(self) -> ReasonMessage {
+        match self {
+            Self::ConfirmTurnOff(port) => {
+                let name = port.name();
+                let message = format!(
+                    "tls.{name} was removed from the spec. Members keep TLS, but their certificates are not renewed. Put the field back, or confirm with the annotation etcd-operator.cozystack.io/turn-off-tls={name} (client,peer for both ports)"
+                );
+                (Reason::TlsChangeHeldBack, message)
+            }
+            Self::ConfirmClients(asked) => {
+                let (value, kept, closed) =
+                    if asked == Stage::Tls { ("tls", "TLS", "plain") } else { ("plain", "plain", "TLS") };
+                let message = format!(
+                    "the client port accepts plain and TLS connections. When all clients use {kept} connections, annotate the EtcdCluster with etcd-operator.cozystack.io/clients-use={value}. The operator then closes the port to {closed} connections"
+                );
+                (Reason::AwaitingClients, message)
+            }
+            Self::ReplaceMember(name) => {
+                let message = format!(
+                    "member {name} has a DNS name from before its migration, which certificates may not cover. The operator does not turn TLS on yet. Replace the member with `kubectl delete etcdmember {name}`. Its volume is deleted when the replacement has the data"
+                );
+                (Reason::TlsChangeHeldBack, message)
+            }
+        }
+    }
+}
+
+fn held(s: &ClusterSituation, port: Port) -> Option<TlsHold<'_>> {
     let (now, asked) = (present(s, port)?, asked(s, port));
     // A field is easily lost from a manifest, and a plain port lets every client in.
     if now == Stage::Tls && asked == Stage::Plain && !s.cluster.tls.may_turn_off.contains(&port) {
-        let name = port.name();
-        let message = format!(
-            "tls.{name} was removed from the spec. Members keep TLS, but their certificates are not renewed. Put the field back, or confirm with the annotation etcd-operator.cozystack.io/turn-off-tls={name} (client,peer for both ports)"
-        );
-        return Some((Reason::TlsChangeHeldBack, message));
+        return Some(TlsHold::ConfirmTurnOff(port));
     }
     if now == Stage::Both && s.cluster.tls.clients_use != Some(asked) {
-        let (value, kept, closed) =
-            if asked == Stage::Tls { ("tls", "TLS", "plain") } else { ("plain", "plain", "TLS") };
-        let message = format!(
-            "the client port accepts plain and TLS connections. When all clients use {kept} connections, annotate the EtcdCluster with etcd-operator.cozystack.io/clients-use={value}. The operator then closes the port to {closed} connections"
-        );
-        return Some((Reason::AwaitingClients, message));
+        return Some(TlsHold::ConfirmClients(asked));
     }
     if now.has_certificates() || asked != Stage::Tls {
         return None;
@@ -162,11 +190,7 @@ fn held(s: &ClusterSituation, port: Port) -> Option<ReasonMessage> {
         let labels: Vec<&str> = m.member.peer_url.host().split('.').collect();
         labels.len() == 4 && labels.get(1) == Some(&s.cluster.name.as_str())
     };
-    let name = &s.members.iter().find(|m| !covered(m))?.member.name;
-    let message = format!(
-        "member {name} has a DNS name from before its migration, which certificates may not cover. The operator does not turn TLS on yet. Replace the member with `kubectl delete etcdmember {name}`. Its volume is deleted when the replacement has the data"
-    );
-    Some((Reason::TlsChangeHeldBack, message))
+    s.members.iter().find(|m| !covered(m)).map(|m| TlsHold::ReplaceMember(&m.member.name))
 }
 
 /// Updates a voter's peer URLs in etcd to those of its spec. Its Pod may be one stage behind, but listens on one of these
@@ -186,7 +210,7 @@ pub(crate) fn waits(
         return None;
     }
     let message = "TLS does not match the spec yet. The next rollout begins when all members serve in Pods with the current spec";
-    let notice = problem().or_else(|| Port::ALL.iter().find_map(|port| held(s, *port)));
+    let notice = problem().or_else(|| Port::ALL.iter().find_map(|port| held(s, *port)).map(TlsHold::notice));
     Some(notice.unwrap_or_else(|| (Reason::TlsChangeHeldBack, message.to_owned())))
 }
 
@@ -213,7 +237,7 @@ pub(crate) fn message(from: &MemberTls, to: &MemberTls) -> String {
 pub(crate) fn half_turned_off(s: &ClusterSituation) -> Option<ReasonMessage> {
     Port::ALL.into_iter().filter(|port| present(s, *port) == Some(Stage::Tls)).find_map(|port| {
         if asked(s, port) != Stage::Tls || !s.cluster.tls.may_turn_off.contains(&port) {
-            return held(s, port);
+            return held(s, port).map(TlsHold::notice);
         }
         let name = port.name();
         let message = format!(

@@ -71,7 +71,7 @@ async fn a_token_that_is_refused_again_is_a_matter_of_credentials() {
     fake.require_token("another");
     let reader = etcd(None).with_credentials(Arc::new(Rotated::default())).into_reader();
     let failure = reader.list(&[fake.target()]).await.unwrap_err();
-    assert!(matches!(failure, EtcdFailure::Auth(_)), "{failure:?}");
+    assert!(matches!(failure, EtcdFailure::Auth(..)), "{failure:?}");
     assert_eq!(fake.count("MemberList"), 2);
 }
 
@@ -219,7 +219,7 @@ async fn a_refused_password_is_reported_and_not_tried_again_before_there_is_anot
     let operator = operator(&fake, &["wrong"]);
     for _ in 0..2 {
         let failure = operator.reader.list(&[fake.target()]).await.unwrap_err();
-        assert!(matches!(failure, EtcdFailure::Auth(_)), "{failure:?}");
+        assert!(matches!(failure, EtcdFailure::Auth(..)), "{failure:?}");
         assert!(
             matches!(operator.reader.probe(&fake.target()).await, Probe::Unknown { .. }),
             "it is not silent"

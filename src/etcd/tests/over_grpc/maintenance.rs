@@ -24,7 +24,7 @@ async fn a_snapshot_arrives_in_its_parts_and_a_refusal_is_etcds_own() {
     }
     assert_eq!(parts, [(b"data".to_vec(), 4), (b"base".to_vec(), 0)]);
     fake.answer("Snapshot", Answer::Fail(Code::Unauthenticated, "etcdserver: invalid auth token"));
-    assert!(matches!(etcd.snapshot(&fake.target()).await.unwrap_err(), EtcdFailure::Auth(_)));
+    assert!(matches!(etcd.snapshot(&fake.target()).await.unwrap_err(), EtcdFailure::Auth(..)));
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ pub(super) async fn run(
         (kubernetes.api::<EtcdSnapshotSchedule>(&namespace), format!("creating EtcdSnapshotSchedule {name}"));
     // An older CRD, which would drop the encryption, refuses an object without spec.schedule.
     let created = request(doing, api.create(&PostParams::default(), &schedule)).await;
-    if matches!(&created, Err(Failure::Api { why, .. }) if why.ends_with("already exists")) {
+    if matches!(&created, Err(Failure::Api { status: Some(status), .. }) if status.is_already_exists()) {
         return Err(Failure::refused(format!(
             "EtcdSnapshotSchedule {name} exists. Edit it, or add another with --name"
         )));

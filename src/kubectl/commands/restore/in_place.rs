@@ -104,7 +104,7 @@ async fn replace(
         match connect::request(format!("editing EtcdCluster {name}"), api.patch(&name, &params, &patch)).await
         {
             // A write of the status came between.
-            Err(Failure::Api { why, .. }) if why.contains("the object has been modified") => {}
+            Err(Failure::Api { status: Some(status), .. }) if status.is_conflict() => {}
             edited => return edited,
         }
     }

@@ -115,7 +115,7 @@ async fn a_name_that_no_secret_can_have_is_refused_at_once_and_enters_no_url() {
     for name in bad {
         let message = if name.is_empty() { "its name is empty" } else { "its name is not valid" };
         assert!(
-            matches!(secrets.get("ns", name), SecretState::Refused(why) if why.starts_with(message)),
+            matches!(secrets.get("ns", name), SecretState::Refused(why) if why.to_string().starts_with(message)),
             "{name:?}"
         );
     }
@@ -184,6 +184,7 @@ async fn only_what_is_used_is_kept_and_a_value_that_is_too_large_is_refused_in_w
     };
     put(&api, "one", &"x".repeat((256 << 10) + 1));
     let SecretState::Refused(why) = change(Some("large")).await else { panic!("it is kept") };
+    let why = why.to_string();
     assert!(why.contains("password") && why.contains("256 KiB") && !why.contains("xx"), "{why}");
     api.with(|objects| objects.clear());
     assert!(matches!(change(None).await, SecretState::Absent), "it was deleted since");

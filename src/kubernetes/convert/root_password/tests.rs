@@ -2,6 +2,7 @@ use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::access::secret_state::SecretRefusal;
 
 fn cluster(auth: Value) -> EtcdCluster {
     serde_json::from_value(json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdCluster",
@@ -51,7 +52,9 @@ fn an_invalid_name_is_reported_in_words_that_fit_a_condition() {
         [("", "has no name"), ("a b", "Secret a b cannot be read"), (&"a".repeat(40_000), "aa cannot")]
     {
         let cluster = cluster(json!({"enabled": true, "rootCredentialsSecretRef": {"name": name}}));
-        let wanted = view(&cluster, |_| SecretState::Refused("invalid".into())).unwrap().wanted;
+        let wanted = view(&cluster, |_| SecretState::Refused(SecretRefusal::Unreadable("invalid".into())))
+            .unwrap()
+            .wanted;
         assert!(
             matches!(&wanted, SpecPassword::Unusable(said) if said.contains(message) && said.len() < 500),
             "{message}"

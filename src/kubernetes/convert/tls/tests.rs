@@ -6,6 +6,7 @@ use rcgen::{
 use serde_json::json;
 
 use super::*;
+use crate::access::secret_state::SecretRefusal;
 
 const NOW: Time = Time(1_800_000_000_000);
 const MEMBERS: &str = "*.db.ns.svc";
@@ -246,7 +247,11 @@ fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
     let plain = cluster(json!({"client": {"serverSecretRef": {"name": "s"}}}));
     for (cluster, secret, message) in [
         (peers(), SecretState::Absent, "Secret s does not exist"),
-        (peers(), SecretState::Refused("forbidden".into()), "Secret s cannot be read: forbidden"),
+        (
+            peers(),
+            SecretState::Refused(SecretRefusal::Unreadable("forbidden".into())),
+            "Secret s cannot be read: forbidden",
+        ),
         (peers(), without(TLS_KEY), "Secret s: tls.key is missing"),
         (peers(), without(CA_CRT), "Secret s: ca.crt is missing"),
         (peers(), present(server(), None), "Secret s: tls.crt lacks the extended key usage clientAuth"),

@@ -64,7 +64,7 @@ pub fn finding_pod(
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
 
-/// The snapshot with the credentials that the schedule has for its location by now.
+/// A copy of the EtcdSnapshot with the schedule's current Secret references and store settings, if both name the same location.
 fn with_current_access(snapshot: &EtcdSnapshot, schedule: &EtcdSnapshotSchedule) -> EtcdSnapshot {
     let (mut snapshot, current) = (snapshot.clone(), schedule.spec.destination.clone());
     let had = &mut snapshot.spec.destination;

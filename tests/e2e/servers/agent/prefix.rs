@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs};
 
 use etcd_client::{Client, GetOptions, PutOptions};
-use etcd_operator_etcd::{Access, Edit, Entry};
+use etcd_operator_etcd::{ClusterAccess, Edit, Entry};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -332,7 +332,7 @@ async fn values_at_the_request_limit_come_back_with_authentication_on() {
 async fn a_scan_has_every_key_of_one_revision_in_bounded_pages_or_fails_after_a_compaction() {
     let mut etcd = Shared::start("3.6", &[]).await;
     let urls = vec![format!("http://{}", etcd.server.client)];
-    let keys = Access { urls, cluster_id: None, tls: None, user: None }.keys().await.unwrap();
+    let keys = ClusterAccess { urls, cluster_id: None, tls: None, user: None }.keys().await.unwrap();
     let entry = |key: Vec<u8>| Entry { key, ..Entry::default() };
     let (fence, mut revision) = (entry(b"fence".to_vec()), 0);
     // Enough keys that the range is narrowed, also at the bytes 0 and 0xFF.

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, fs, path::Path, process::Stdio, sync::Arc, time::Duration};
 
 use etcd_operator_core::{etcd::EtcdFailure, time::Time};
-use etcd_operator_etcd::{Access, Channels, Deadlines, Dialer, Etcd, EtcdReads as _, TlsConfig};
+use etcd_operator_etcd::{Channels, ClusterAccess, Deadlines, Dialer, Etcd, EtcdReads as _, TlsConfig};
 use etcd_operator_test_support::ROOT;
 use etcd_operator_testbed::eventually;
 use tokio::{
@@ -65,7 +65,7 @@ async fn operator(server: &Server, row: &Row) -> Result<(), String> {
 /// A snapshot as the agent begins it: verified by the host of the URL.
 async fn agent(server: &Server, row: &Row) -> Result<(), String> {
     let urls = vec![format!("https://{}", server.client)];
-    let access = Access { urls, cluster_id: None, tls: Some(tls(row)), user: None };
+    let access = ClusterAccess { urls, cluster_id: None, tls: Some(tls(row)), user: None };
     access.database().await.map(drop).map_err(|failure: EtcdFailure| failure.to_string())
 }
 

@@ -54,12 +54,12 @@ async fn auth_switched_on(version: &str) {
         assert!(unlisted.is_some() || layout::oldest(), "{credentials:?}");
         let kept = writer.remove(std::slice::from_ref(&target), MemberId(0x1234)).await.unwrap_err();
         for failure in unlisted.into_iter().chain([kept]) {
-            assert!(matches!(failure, EtcdFailure::Auth(_)), "{credentials:?}: {failure:?}");
+            assert!(matches!(failure, EtcdFailure::Auth(..)), "{credentials:?}: {failure:?}");
         }
     }
 
     let wrong = raw.auth_client().authenticate("root".into(), "wrong".into()).await.unwrap_err();
-    assert!(matches!(classify(&wrong), EtcdFailure::Auth(_)), "{wrong:?}");
+    assert!(matches!(classify(&wrong), EtcdFailure::Auth(..)), "{wrong:?}");
     let token =
         raw.auth_client().authenticate("root".into(), "right".into()).await.unwrap().token().to_owned();
     let (reader, mut writer) = etcd().with_credentials(Arc::new(Fixed(token))).into_ports();
@@ -113,12 +113,12 @@ async fn the_life_of_a_password(version: &str) {
     session.set_password(id("former"), &|| true).await.unwrap();
     assert_eq!(session.login(), Login::Accepted(id("former")));
     let refused = raw.get("any", None).await.unwrap_err();
-    assert!(matches!(classify(&refused), EtcdFailure::Auth(_)), "{refused:?}");
+    assert!(matches!(classify(&refused), EtcdFailure::Auth(..)), "{refused:?}");
     *known.0.lock().unwrap() = vec!["former", "new"];
     session.set_password(id("new"), &|| true).await.unwrap();
     *known.0.lock().unwrap() = vec!["former"];
     let late = Session::new(etcd(), known.clone());
-    assert!(matches!(late.set_password(id("former"), &|| true).await, Err(EtcdFailure::Auth(_))));
+    assert!(matches!(late.set_password(id("former"), &|| true).await, Err(EtcdFailure::Auth(..))));
     assert_eq!(late.login(), Login::Refused);
     *known.0.lock().unwrap() = vec!["new"];
 

@@ -72,10 +72,6 @@ fn an_init_container_or_a_sidecar_that_fails_is_named_with_its_cause() {
             "cannot start: image registry/agent:1 cannot be pulled: not found",
         ),
         (
-            waits("agent", "CreateContainerConfigError", r#"secret "ca" not found"#),
-            r#"cannot start: secret "ca" not found"#,
-        ),
-        (
             waits("agent", "PostStartHookError", "Exec lifecycle hook failed"),
             "cannot start: Exec lifecycle hook failed",
         ),
@@ -93,6 +89,15 @@ fn an_init_container_or_a_sidecar_that_fails_is_named_with_its_cause() {
         for beside in [view(native), view(plain)] {
             assert_eq!((beside.trouble, beside.started, beside.last_exit), (Some(named(cause)), true, None));
         }
+    }
+}
+
+#[test]
+fn a_container_that_every_kubelet_would_refuse_is_misconfigured() {
+    let agent = [waits("agent", "CreateContainerConfigError", r#"secret "ca" not found"#)];
+    let message = r#"injected container agent cannot start: secret "ca" not found"#;
+    for pod in [with(&agent, &[held("etcd")]), with(&agent, &[up("etcd")])] {
+        assert_eq!(view(pod).trouble, Some(PodFailure::Misconfigured(message.into())));
     }
 }
 
