@@ -1,5 +1,6 @@
 //! An API server in memory, for tests: objects by path, label selectors, resourceVersions, preconditions,
-//! finalizers, merge patches; and faults on demand. It validates nothing by itself. `tests/fields` uses it too.
+//! finalizers, merge patches; and faults on demand. It validates nothing by itself. `actors/tests` and
+//! `tests/fields` run the operator on it.
 
 use std::{
     collections::BTreeMap,
@@ -33,7 +34,7 @@ pub(crate) enum Fault {
 type Faults = Box<dyn FnMut(&RecordedRequest) -> Fault + Send>;
 
 /// Gets the path, the stored object and the object to store, which it may change or refuse.
-type Admission = dyn FnMut(&str, Option<&Value>, &mut Value) -> Result<(), String> + Send;
+pub(crate) type Admission = dyn FnMut(&str, Option<&Value>, &mut Value) -> Result<(), String> + Send;
 
 #[derive(Debug, Clone)]
 pub(crate) struct RecordedRequest {
@@ -108,7 +109,13 @@ impl FakeApi {
         self.inner().faults = Some(Box::new(faults));
     }
 
-    #[allow(dead_code, reason = "only tests/fields admits")]
+    /// Carries out a request at once, without faults and without logging it. Returns the code and the body of the answer.
+    #[allow(dead_code, reason = "only for the tests that run the operator")]
+    pub(crate) fn call(&self, method: Method, path: &str, body: Value) -> (u16, Value) {
+        self.inner().carry_out(&RecordedRequest { method, path: path.to_owned(), query: String::new(), body })
+    }
+
+    #[allow(dead_code, reason = "only for the tests that run the operator")]
     pub(crate) fn admit_with(&self, admission: Box<Admission>) {
         self.inner().admission = Some(admission);
     }

@@ -1,7 +1,7 @@
-//! The API server of this test: the Kubernetes crate's fake, with the CRDs' rules, generations, graceful deletion and watches.
+//! The API server of this test: that of the actors' tests, with the CRDs' rules, bad values and outages.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -9,17 +9,23 @@ use std::{
 use etcd_operator_api::API_VERSION;
 use etcd_operator_core::{ids::MemberId, time::Time};
 use http::{Method, Request, Response};
-use k8s_openapi::jiff::Timestamp;
 use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::Instant};
 
-use super::{actors_world::shared::Shared, apiserver::ApiServer, fake_api::FakeApi, outcome::entries};
+use super::{
+    actors_world::{
+        api_server::{ApiServer, Objects},
+        shared::Shared,
+    },
+    apiserver,
+    outcome::entries,
+};
 
 pub(crate) const NAMESPACE: &str = "tenant";
 
 thread_local! {
-    static RULES: ApiServer = ApiServer::new();
+    static RULES: apiserver::ApiServer = apiserver::ApiServer::new();
 }
 
 /// What the CRD makes of an object, or its refusal.
@@ -84,10 +90,6 @@ pub(crate) enum Deed {
 }
 
 pub(crate) struct State {
-    /// By path.
-    pub(crate) objects: BTreeMap<String, Arc<Value>>,
-    /// The resourceVersion, path and watch event of each change.
-    events: Vec<(u64, String, String)>,
     pub(crate) last_change: Instant,
     pub(crate) bad: Option<Bad>,
     /// The Events that report a crash in the operator.
@@ -105,7 +107,7 @@ pub(crate) struct State {
 /// Clones share everything.
 #[derive(Clone)]
 pub(crate) struct Api {
-    store: kube::Client,
+    server: ApiServer,
     state: Arc<Mutex<State>>,
     changed: watch::Sender<()>,
 }
@@ -114,8 +116,6 @@ impl Api {
     /// Each change wakes whoever waits for the news of `world`.
     pub(crate) fn new(world: Arc<Shared>) -> Self {
         let state = State {
-            objects: BTreeMap::new(),
-            events: Vec::new(),
             last_change: Instant::now(),
             bad: None,
             crashes: Vec::new(),
@@ -125,17 +125,21 @@ impl Api {
             writes: 0,
             process: 0,
         };
-        let (state, changed, fake) =
-            (Arc::new(Mutex::new(state)), watch::Sender::new(()), FakeApi::default());
-        let api = Self { store: fake.client(), state: state.clone(), changed: changed.clone() };
-        fake.admit_with(Box::new(move |path, old, new| {
-            let now = Timestamp::from_second((world.now().0 / 1_000).cast_signed()).unwrap();
-            state.lock().unwrap().admit(path, old, new, now)?;
-            changed.send_replace(());
-            world.news.notify_one();
-            Ok(())
-        }));
-        api
+        let (state, changed) = (Arc::new(Mutex::new(state)), watch::Sender::new(()));
+        let admit = {
+            let (state, changed) = (state.clone(), changed.clone());
+            move |_: &str, old: Option<&Value>, new: &mut Value| {
+                state.lock().unwrap().admit(old, new)?;
+                changed.send_replace(());
+                Ok(())
+            }
+        };
+        Self { server: ApiServer::new(world, Box::new(admit)), state, changed }
+    }
+
+    /// The objects as they are now.
+    pub(crate) fn objects(&self) -> Objects {
+        self.server.storage().objects.clone()
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -156,35 +160,23 @@ impl Api {
     pub(crate) async fn write(&self, method: Method, path: &str, body: &Value) -> Result<(), String> {
         let request =
             Request::builder().method(method).uri(path).body(Body::from(body.to_string().into_bytes()));
-        let response = self.store.send(request.unwrap()).await.unwrap();
+        let response = self.server.serve(request.unwrap()).await.unwrap();
         if response.status().is_success() {
             return Ok(());
         }
         Err(String::from_utf8_lossy(&response.into_body().collect_bytes().await.unwrap()).into_owned())
     }
 
-    async fn serve(self, process: usize, mut request: Request<Body>) -> Result<Response<Body>, kube::Error> {
+    async fn serve(self, process: usize, request: Request<Body>) -> Result<Response<Body>, kube::Error> {
         // Time must pass, or a loop of requests would never meet a limit.
         tokio::time::sleep(Duration::from_millis(2)).await;
         if self.state().process != process {
             return std::future::pending().await;
         }
-        let (path, query) =
-            (request.uri().path().to_owned(), request.uri().query().unwrap_or_default().to_owned());
-        if query.contains("watch=true") {
-            let since = query.split('&').find_map(|part| part.strip_prefix("resourceVersion="));
-            let events = self.events(format!("{path}/"), since.unwrap().parse().unwrap());
-            let events = tokio::time::timeout(Duration::from_secs(45), events).await.unwrap_or_default();
-            return Ok(Response::new(Body::from(events.into_bytes())));
-        }
-        if let Some(pod) = path.strip_suffix("/eviction") {
-            let eviction: Value =
-                serde_json::from_slice(&request.into_body().collect_bytes().await?).unwrap();
-            let options = Body::from(eviction["deleteOptions"].to_string().into_bytes());
-            request = Request::delete(pod).body(options).unwrap();
-        }
+        let path = request.uri().path();
         if request.method() != Method::GET && !path.contains("/events") {
-            if request.method() == Method::POST && self.state().outage == Some(Outage::CreatesRefused) {
+            let creates = request.method() == Method::POST && !path.ends_with("/eviction");
+            if creates && self.state().outage == Some(Outage::CreatesRefused) {
                 let refusal = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
                     "reason": "Forbidden", "message": "an admission policy refuses new objects"});
                 let body = Body::from(refusal.to_string().into_bytes());
@@ -192,37 +184,12 @@ impl Api {
             }
             self.state().writes += 1;
         }
-        self.store.send(request).await
-    }
-
-    /// A watch ends after its first events, and the client starts the next one.
-    async fn events(&self, collection: String, since: u64) -> String {
-        let mut changed = self.changed.subscribe();
-        loop {
-            let found: String = {
-                let events = &self.state().events;
-                let newer = events[events.partition_point(|(version, ..)| *version <= since)..].iter();
-                newer
-                    .filter(|(_, path, _)| path.starts_with(&collection))
-                    .map(|(.., event)| event.as_str())
-                    .collect()
-            };
-            if !found.is_empty() {
-                return found;
-            }
-            changed.changed().await.unwrap();
-        }
+        self.server.serve(request).await
     }
 }
 
 impl State {
-    fn admit(
-        &mut self,
-        path: &str,
-        old: Option<&Value>,
-        new: &mut Value,
-        now: Timestamp,
-    ) -> Result<(), String> {
+    fn admit(&mut self, old: Option<&Value>, new: &mut Value) -> Result<(), String> {
         let kind = new["kind"].as_str().unwrap().to_owned();
         if kind == "Event" {
             self.crashes.extend((new["reason"] == "OperatorFault").then(|| new["note"].to_string()));
@@ -242,35 +209,8 @@ impl State {
         if self.bad.as_mut().is_some_and(|bad| bad.failure == Failure::Refused && bad.strikes(new, old)) {
             return Err("an admission policy refuses a value".to_owned());
         }
-        let before = old.map_or(&Value::Null, |old| &old["metadata"]);
-        let is_edited = is_edited(new);
-        if kind == "PersistentVolumeClaim" && new["spec"]["storageClassName"].is_null() {
-            new["spec"]["storageClassName"] = json!("standard");
-        }
-        let meta = &mut new["metadata"];
-        meta["generation"] = json!(before["generation"].as_u64().unwrap_or_default() + u64::from(is_edited));
-        if old.is_none() {
-            (meta["namespace"], meta["creationTimestamp"]) = (json!(NAMESPACE), json!(now.to_string()));
-            // Keeps a Pod until its process has ended, and a PVC while a Pod uses it.
-            if ["Pod", "PersistentVolumeClaim"].contains(&kind.as_str()) {
-                meta["finalizers"] = json!(["kubernetes"]);
-            }
-        }
-        if !meta["deletionTimestamp"].is_null() {
-            meta["deletionTimestamp"] =
-                before.get("deletionTimestamp").cloned().unwrap_or(json!(now.to_string()));
-        }
-        let is_gone = !meta["deletionGracePeriodSeconds"].is_null() && meta["finalizers"][0].is_null();
-        let version = meta["resourceVersion"].as_str().unwrap().parse().unwrap();
-        let event = if is_gone { "DELETED" } else { "MODIFIED" };
-        self.events.push((version, path.to_owned(), format!("{{\"type\":\"{event}\",\"object\":{new}}}\n")));
-        if is_gone {
-            self.objects.remove(path);
-        } else {
-            self.objects.insert(path.to_owned(), Arc::new(new.clone()));
-        }
         // No recorder runs here, so a schedule reports a growing lag.
-        if is_edited || kind != "EtcdSnapshotSchedule" {
+        if is_edited(new) || kind != "EtcdSnapshotSchedule" {
             self.last_change = Instant::now();
         }
         Ok(())

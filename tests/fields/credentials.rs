@@ -27,8 +27,7 @@ pub(super) fn path(plural: &str, name: &str) -> String {
 }
 
 pub(super) fn all(api: &Api, kind: &str) -> Vec<Value> {
-    api.state()
-        .objects
+    api.objects()
         .values()
         .filter(|object| object["kind"] == kind)
         .map(|object| Value::clone(object))
@@ -40,7 +39,7 @@ pub(super) fn name(object: &Value) -> &str {
 }
 
 pub(super) fn file(api: &Api, secret: &str, key: &str) -> Option<Vec<u8>> {
-    let secret = api.state().objects.get(&path("secrets", secret)).cloned()?;
+    let secret = api.objects().get(&path("secrets", secret)).cloned()?;
     Some(from_value::<ByteString>(secret["data"].get(key)?.clone()).unwrap().0)
 }
 
@@ -172,11 +171,11 @@ fn no_lost_or_replaced_secret_or_service_stops_a_member_a_snapshot_or_a_client()
             assert!(pods.iter().all(|other| verifies(&peer, &tls(api, &mounted(other, "tls-peer")))));
             assert_eq!(file(api, &mounted(pod, "jwt"), Jwt::KEY).unwrap(), b"first");
         }
-        let service = api.state().objects[&path("services", "db-client")].clone();
+        let service = api.objects()[&path("services", "db-client")].clone();
         assert_eq!(service["spec"]["loadBalancerSourceRanges"], json!(["10.0.0.0/8"]));
         assert_eq!(service["spec"]["selector"], json!(labels::voter_selector("db")));
         assert_eq!(
-            api.state().objects[&path("secrets", "db-client-app")]["metadata"]["annotations"]["copy-to"],
+            api.objects()[&path("secrets", "db-client-app")]["metadata"]["annotations"]["copy-to"],
             "shop"
         );
 

@@ -82,7 +82,7 @@ impl Platform {
         loop {
             self.world.news.notified().await;
             tokio::time::sleep(Duration::from_millis(500)).await;
-            let objects = self.api.state().objects.clone();
+            let objects = self.api.objects().clone();
             for (path, object) in &objects {
                 self.reconcile(path, object, &objects).await;
             }

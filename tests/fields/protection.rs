@@ -317,7 +317,7 @@ fn a_foreign_secret_in_place_of_the_crl_reaches_no_pod_and_a_removal_waits_for_i
 fn the_clusters_own_certificate_in_a_clients_secret_is_never_revoked() {
     let world = created(&json!({}));
     let (api, own) = (&world.api, "db-operator-client-signed");
-    let data = api.state().objects[&path("secrets", own)]["data"].clone();
+    let data = api.objects()[&path("secrets", own)]["data"].clone();
     ready(&world, async |api| patch(api, "secrets", APP, json!({ "data": data })).await);
     ready(&world, async |api| set(api, only_other()).await);
     assert!(!is_revoked(api, &serial(api, own)));

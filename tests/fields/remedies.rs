@@ -43,9 +43,8 @@ async fn create(api: &Api, kind: &str, plural: &str, spec: Value) {
 
 /// The message of a condition with this reason, on any object.
 fn message(api: &Api, reason: Reason) -> Option<String> {
-    let state = api.state();
-    let mut all =
-        state.objects.values().filter_map(|object| object["status"]["conditions"].as_array()).flatten();
+    let objects = api.objects();
+    let mut all = objects.values().filter_map(|object| object["status"]["conditions"].as_array()).flatten();
     all.find(|it| it["reason"] == reason.as_str()).map(|it| it["message"].as_str().unwrap().to_owned())
 }
 
@@ -82,7 +81,7 @@ fn follow(
         message(&world.api, reason).unwrap_or_else(|| panic!("no {reason}: {:#}", wrong.cluster["status"]));
     let after = world.after(async |api| {
         remedy(api, &told).await;
-        let pods = || Vec::from_iter(api.state().objects.values().filter(|it| it["kind"] == "Pod").cloned());
+        let pods = || Vec::from_iter(api.objects().values().filter(|it| it["kind"] == "Pod").cloned());
         let (began, mut seen) = (Instant::now(), pods());
         let mut cause_ended = began;
         while let Some(message) = message(api, reason) {
@@ -402,13 +401,13 @@ fn a_new_jwt_key_comes_into_force_with_the_printed_restart() {
 /// Creates the EtcdSnapshot `db` of this cluster, and lets all its attempts pass. Returns its phase.
 async fn snapshot(api: &Api, cluster: &str) -> Value {
     let path = format!("{}/db", collection("etcdsnapshots"));
-    if api.state().objects.contains_key(&path) {
+    if api.objects().contains_key(&path) {
         api.write(Method::DELETE, &path, &json!({})).await.unwrap();
     }
     let spec = json!({"clusterRef": {"name": cluster}, "destination": {"gcs": {"bucket": "a"}}});
     create(api, "EtcdSnapshot", "etcdsnapshots", spec).await;
     sleep(LIMIT).await;
-    api.state().objects[&path]["status"]["phase"].clone()
+    api.objects()[&path]["status"]["phase"].clone()
 }
 
 #[test]
@@ -478,7 +477,7 @@ fn the_member_that_differs_is_deleted_and_the_alarm_disarmed() {
             let path = format!("{}/{name}", collection("etcdmembers"));
             api.write(Method::DELETE, &path, &json!({})).await.unwrap();
             sleep(LIMIT).await;
-            assert!(!api.state().objects.contains_key(&path), "{name} is not replaced");
+            assert!(!api.objects().contains_key(&path), "{name} is not replaced");
             world.shared.lock().etcd.corrupt = None;
         },
     );

@@ -107,7 +107,7 @@ impl World {
                 let plural = format!("{}s", kind.to_lowercase().replace("policy", "policie"));
                 let collection = format!("/apis/{API_VERSION}/namespaces/{NAMESPACE}/{plural}");
                 let (path, mut wanted) = (format!("{collection}/{NAME}"), manifest(specs, kind));
-                let old = self.api.state().objects.get(&path).cloned();
+                let old = self.api.objects().get(&path).cloned();
                 let Some(old) = old else {
                     self.api.write(Method::POST, &collection, &wanted).await?;
                     continue;
@@ -154,7 +154,7 @@ impl World {
     }
 
     fn recorders(&self) -> usize {
-        let objects = &self.api.state().objects;
+        let objects = self.api.objects();
         objects
             .values()
             .filter(|object| object["metadata"]["annotations"].get(labels::RECORDS).is_some())
@@ -163,7 +163,7 @@ impl World {
 
     /// The Kubernetes objects, and etcd's members, users and roles in the same form.
     fn outcome(&self) -> Outcome {
-        let (api, world) = (self.api.state(), self.shared.lock());
+        let (objects, world) = (self.api.objects(), self.shared.lock());
         let object =
             |kind: &str, name: &str, is: String| json!({"kind": kind, "metadata": {"name": name}, "is": is});
         let members = world.etcd.instances.iter().flat_map(|instance| &instance.members);
@@ -176,7 +176,7 @@ impl World {
         let roles =
             world.auth.store.roles.iter().map(|(name, keys)| object("etcd.role", name, format!("{keys:?}")));
         let etcd: Vec<Value> = members.chain(users).chain(roles).collect();
-        Outcome::of(&api.objects.values().map(|object| &**object).chain(&etcd).collect::<Vec<_>>())
+        Outcome::of(&objects.values().map(|object| &**object).chain(&etcd).collect::<Vec<_>>())
     }
 }
 

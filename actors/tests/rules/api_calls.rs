@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use etcd_operator_api::labels;
 use etcd_operator_kubernetes::client::error::ApiFailure;
+use serde_json::json;
 
-use crate::world::{Fault, World, secs};
+use crate::world::{Fault, Kind, World, secs};
 
 /// The calls to the API server that were begun, by verb, whatever came of them.
 fn begun(world: &World) -> BTreeMap<&'static str, usize> {
@@ -36,6 +38,8 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
         ("WriteMemberStatus", 10),
         // The seed is told that it is formed and shown; the others are released, told and shown.
         ("PatchPod", 7),
+        // Each PVC gets the record by which its member can be adopted.
+        ("TidyMetadata", 3),
         // What a decision rests on besides the object that it writes: for the seed that no volume is there, for the
         // others that no EtcdMember is there yet, for the first Pod its volume.
         ("ReadCluster", 1),
@@ -44,12 +48,7 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
     ]);
     // ReadCluster is two requests: the EtcdCluster and the PVCs of its name.
     assert!(expected.values().sum::<usize>() + expected["ReadCluster"] <= 45);
-    assert_eq!(
-        begun(&world),
-        expected,
-        "{:#?}",
-        world.at(|s| (s.journal.begun.clone(), s.journal.statuses.clone()))
-    );
+    assert_eq!(begun(&world), expected, "{:#?}", world.at(|s| s.journal.begun.clone()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -63,9 +62,9 @@ async fn eleven_members_form_and_each_is_created_once() {
 async fn a_label_that_cannot_be_set_does_not_keep_the_status_from_being_reported() {
     let world = World::with_formed(3).await;
     world.run_for(secs(100)).await;
-    let (members, now) = (world.members("c"), world.now());
+    let members = world.members("c");
     world.fault(&["PatchPod"], u32::MAX, Fault::Api(ApiFailure::Forbidden("pods".into())));
-    world.at(|s| s.edit_pod(now, &members[0], |p| p.view.voter_label = false));
+    world.patch(Kind::Pod, &members[0], json!({"metadata": {"labels": {labels::ROLE: null}}}));
     world.hold(&members[1]);
     let took = world.until("it is told", secs(60), |w| w.available("c") == "QuorumAvailable").await;
     assert!(took <= secs(15), "{took:?}");

@@ -40,35 +40,39 @@ fn run(seed: u64) -> Vec<Done> {
 }
 
 #[test]
-fn a_tenth_of_everything_fails_and_two_hundred_worlds_converge() {
-    let seeds = match std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()) {
-        Some(seed) => seed..seed + 1,
-        None => 0..200,
-    };
-    let next = AtomicU64::new(seeds.start);
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if !seeds.contains(&seed) {
-                        return;
-                    }
-                    // A world that fails says its seed: repeat it with SEED=n.
-                    let journal = run(seed);
-                    if let Ok(directory) = std::env::var("JOURNALS") {
-                        let lines = Vec::from_iter(journal.iter().map(|done| format!("{done:?}\n")));
-                        std::fs::write(format!("{directory}/{seed}"), lines.concat()).unwrap();
-                    }
-                }
-            });
-        }
-    });
-}
-
-#[test]
 fn a_seed_repeats_a_world_to_the_millisecond() {
     assert_eq!(run(11), run(11));
     assert_ne!(run(11), run(12));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_tenth_of_everything_fails_and_two_hundred_worlds_converge() {
+        let seeds = match std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()) {
+            Some(seed) => seed..seed + 1,
+            None => 0..200,
+        };
+        let next = AtomicU64::new(seeds.start);
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        std::thread::scope(|scope| {
+            for _ in 0..threads {
+                scope.spawn(|| {
+                    loop {
+                        let seed = next.fetch_add(1, Ordering::Relaxed);
+                        if !seeds.contains(&seed) {
+                            return;
+                        }
+                        // A world that fails says its seed: repeat it with SEED=n.
+                        let journal = run(seed);
+                        if let Ok(directory) = std::env::var("JOURNALS") {
+                            let lines = Vec::from_iter(journal.iter().map(|done| format!("{done:?}\n")));
+                            std::fs::write(format!("{directory}/{seed}"), lines.concat()).unwrap();
+                        }
+                    }
+                });
+            }
+        });
+    }
 }

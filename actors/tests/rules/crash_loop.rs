@@ -1,23 +1,16 @@
 //! A member is replaced for a crash loop, but not for one crash of an old Pod.
 
-use etcd_operator_core::view::PodFailure;
-
-use crate::world::{World, secs};
+use crate::world::{World, fatal, secs};
 
 #[tokio::test(start_paused = true)]
 async fn one_crash_of_an_old_pod_replaces_nobody_and_many_in_a_row_do() {
     let mut world = World::with_formed(3).await;
     let victim = world.members("c").remove(1);
     let ended = |world: &World, restarts| {
-        let now = world.now();
-        let trouble = Some(PodFailure::CrashLooping("etcd exited. See its log".into()));
-        world.at(|s| {
-            s.edit_pod(now, &victim, |p| (p.view.restarts, p.view.trouble) = (restarts, trouble));
-        });
+        world.edit_pod_state(&victim, |p| (p.restarts, p.failure) = (restarts, fatal("etcd exited")));
     };
     // It has run for months.
-    let now = world.now();
-    world.at(|s| s.edit_pod(now, &victim, |p| p.view.restarts = 9));
+    world.edit_pod_state(&victim, |p| p.restarts = 9);
     world.run_for(secs(60)).await;
     world.hold(&victim);
     for restarts in 10..14 {
@@ -38,11 +31,10 @@ async fn one_crash_of_an_old_pod_replaces_nobody_and_many_in_a_row_do() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_data_is_damaged_is_rebuilt_within_a_minute() {
     let world = World::with_formed(3).await;
-    let (leader, now) = (world.leader("c"), world.now());
+    let leader = world.leader("c");
     world.hold(&leader);
-    let trouble =
-        PodFailure::CrashLooping("failed to read WAL, cannot be repaired: wal: crc mismatch".into());
-    world.at(|s| s.edit_pod(now, &leader, |p| (p.view.restarts, p.view.trouble) = (1, Some(trouble))));
+    let failure = fatal("failed to read WAL, cannot be repaired: wal: crc mismatch");
+    world.edit_pod_state(&leader, |p| (p.restarts, p.failure) = (1, failure));
     let is_rebuilt = |w: &World| !w.members("c").contains(&leader) && w.is_settled("c", 3);
     world.until("it is rebuilt", secs(60), is_rebuilt).await;
 }

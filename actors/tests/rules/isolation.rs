@@ -37,22 +37,6 @@ async fn healthy() -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clusters_whose_etcd_answers_nobody_do_not_delay_the_others() {
-    let usual = healthy().await;
-    let took = growth_beside(|w, name| w.mute(name, true)).await;
-    assert!(took.iter().all(|t| *t <= usual + secs(3)), "{took:?} as against {usual:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn api_calls_that_hang_for_some_clusters_do_not_delay_the_others() {
-    let usual = healthy().await;
-    for fault in [Fault::Never, Fault::LostRequest(secs(10))] {
-        let took = growth_beside(|w, name| w.fault_in(name, &[], u32::MAX, fault.clone())).await;
-        assert!(took.iter().all(|t| *t <= usual + secs(3)), "{fault:?}: {took:?} as against {usual:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_supervisor_goes_on_while_its_guard_waits_for_etcd() {
     let world = World::with_formed(3).await;
     world.fault(&["GuardList"], u32::MAX, Fault::Slow(secs(15)));
@@ -78,4 +62,24 @@ async fn a_guard_keeps_one_request_for_each_requester() {
     let lists = world.at(|s| s.journal.lists.len()) - before.1;
     assert!(lists <= 11, "{lists} lists at 12 s each in two minutes");
     assert!(verdicts as usize <= lists * 6, "{verdicts} verdicts on {lists} lists");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn clusters_whose_etcd_answers_nobody_do_not_delay_the_others() {
+        let usual = healthy().await;
+        let took = growth_beside(|w, name| w.mute(name, true)).await;
+        assert!(took.iter().all(|t| *t <= usual + secs(3)), "{took:?} as against {usual:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn api_calls_that_hang_for_some_clusters_do_not_delay_the_others() {
+        let usual = healthy().await;
+        for fault in [Fault::Never, Fault::LostRequest(secs(10))] {
+            let took = growth_beside(|w, name| w.fault_in(name, &[], u32::MAX, fault.clone())).await;
+            assert!(took.iter().all(|t| *t <= usual + secs(3)), "{fault:?}: {took:?} as against {usual:?}");
+        }
+    }
 }

@@ -72,8 +72,8 @@ async fn a_live_read_whose_answer_never_comes_does_not_stop_its_actor_for_ever()
     world.fault(&["ReadCluster"], 1, Fault::Never);
     world.until_settled("c", 1, secs(180)).await;
     world.fault(&["ReadCluster"], 1, Fault::Never);
-    world.edit_cluster("c", |c| c.deleting = true);
-    world.until("nothing is left", secs(180), |w| w.at(|s| s.truth.members.is_empty())).await;
+    world.delete(Kind::Cluster, "c");
+    world.until("nothing is left", secs(180), |w| w.all(Kind::Member).is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn a_request_that_must_wait_for_an_hour_is_asked_ever_less_often() {
 #[tokio::test(start_paused = true)]
 async fn a_cache_that_lags_by_ten_seconds_only_delays() {
     let world = World::with_formed(1).await;
-    world.at(|s| Kind::ALL.into_iter().for_each(|kind| s.stores.set_delay(kind, 10_000)));
+    Kind::OF_CLUSTER.into_iter().for_each(|kind| world.delay_watch(kind, secs(10)));
     world.scale("c", 3);
     world.until_settled("c", 3, secs(600)).await;
     assert_eq!(world.at(|s| s.journal.count("c", "CreateMember")), 3);

@@ -1,6 +1,9 @@
 //! A cluster's lifecycle without faults: bootstrap, scaling, steady state and deletion.
 
-use crate::world::{World, millis, secs};
+use etcd_operator_api::labels;
+use serde_json::{Value, json};
+
+use crate::world::{Fields as _, Kind, World, millis, secs};
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_of_one_comes_up() {
@@ -29,17 +32,6 @@ async fn a_changed_mind_within_300_ms_leaves_no_member_without_an_object() {
     world.until_settled("c", 3, secs(120)).await;
     world.run_for(secs(60)).await;
     assert!(world.is_settled("c", 3));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_changed_mind_at_any_moment_of_growing_settles() {
-    for after in (0..20).map(|n| millis(n * 500)) {
-        let world = World::with_formed(3).await;
-        world.scale("c", 5);
-        world.run_for(after).await;
-        world.scale("c", 3);
-        world.until_settled("c", 3, secs(180)).await;
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,26 +81,26 @@ async fn a_steady_cluster_costs_no_write_in_an_hour_and_one_probe_of_each_member
 #[tokio::test(start_paused = true)]
 async fn members_of_a_cluster_that_was_deleted_while_the_operator_was_down_are_let_go_without_touching_etcd()
 {
-    let mut world = World::with_formed(3).await;
+    let mut world = World::with_formed_spec(3, json!({"storage": {"whenDeleted": "Delete"}})).await;
     let before = world.calls().len();
     world.kill_operator().await;
-    world.edit_cluster("c", |c| c.deleting = true);
+    world.delete(Kind::Cluster, "c");
     world.run_for(secs(1)).await;
     world.start_operator().await;
-    world.until("nothing is left", secs(60), |w| w.at(|s| s.truth.members.is_empty())).await;
+    world.until("nothing is left", secs(60), |w| w.all(Kind::Member).is_empty()).await;
     world.run_for(secs(5)).await;
     assert_eq!(world.calls().len(), before);
-    assert!(world.at(|s| s.truth.pods.is_empty() && s.truth.pvcs.is_empty()));
+    assert!(world.all(Kind::Pod).is_empty() && world.all(Kind::Pvc).is_empty());
     assert!(world.operator_lives());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_of_the_same_name_is_independent() {
-    let world = World::with_formed(1).await;
-    let old = world.key("c").uid;
-    world.edit_cluster("c", |c| c.deleting = true);
+    let world = World::with_formed_spec(1, json!({"storage": {"whenDeleted": "Delete"}})).await;
+    let old = world.members("c").remove(0);
+    world.delete(Kind::Cluster, "c");
     world.create_cluster("c", 3);
-    world.until("the old one is gone", secs(60), |w| w.at(|s| s.truth.members_of(&old).count() == 0)).await;
+    world.until("the old one is gone", secs(60), |w| w.get(Kind::Member, &old).is_none()).await;
     world.until_settled("c", 3, secs(60)).await;
     assert_eq!(world.at(|s| s.etcd.instances.len()), 2);
 }
@@ -117,8 +109,14 @@ async fn a_cluster_of_the_same_name_is_independent() {
 async fn orphaned_members_whose_volumes_record_nothing_are_adopted_on_etcds_word() {
     let world = World::with_formed(3).await;
     let (old, calls) = (world.members("c"), world.calls().len());
-    let pods = || world.at(|s| s.truth.pods.values().map(|pod| pod.view.clone()).collect::<Vec<_>>());
+    let pods = || {
+        let state = |pod: &Value| (pod.uid(), pod["metadata"]["labels"].clone(), pod["status"].clone());
+        Vec::from_iter(world.all(Kind::Pod).iter().map(|pod| state(pod)))
+    };
     let before = pods();
+    for pvc in world.all(Kind::Pvc) {
+        world.patch(Kind::Pvc, pvc.name(), json!({"metadata": {"annotations": {labels::MEMBER: null}}}));
+    }
     world.orphan("c");
     world.create_cluster("c", 3);
     world.until_settled("c", 3, secs(60)).await;
@@ -138,9 +136,9 @@ async fn members_without_an_owner_live_on_and_are_let_go_when_they_are_deleted()
     for member in &old {
         world.delete_member(member);
     }
-    world.until("nothing is left", secs(60), |w| w.at(|s| s.truth.members.is_empty())).await;
+    world.until("nothing is left", secs(60), |w| w.all(Kind::Member).is_empty()).await;
     world.run_for(secs(5)).await;
-    assert!(world.at(|s| s.truth.pods.is_empty()));
+    assert!(world.all(Kind::Pod).is_empty());
     assert_eq!(world.calls().len(), before, "etcd is not touched");
 }
 
@@ -173,7 +171,7 @@ async fn when_every_member_is_dead_and_deleted_each_keeps_its_volume() {
     }
     world.run_for(secs(3_600)).await;
     assert_eq!(world.members("c"), old);
-    assert_eq!(world.at(|s| s.truth.pvcs.values().filter(|p| !p.view.deleting).count()), 3);
+    assert_eq!(world.all(Kind::Pvc).iter().filter(|pvc| !pvc.is_deleting()).count(), 3);
     assert_eq!(world.available("c"), "ClusterUnreachable");
     for member in &old {
         world.release(member);
@@ -186,4 +184,19 @@ async fn when_every_member_is_dead_and_deleted_each_keeps_its_volume() {
 async fn all_members_are_prepared_at_once() {
     let world = World::with_cluster(5).await;
     world.until("each has an EtcdMember", secs(1), |w| w.members("c").len() == 5).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_changed_mind_at_any_moment_of_growing_settles() {
+        for after in (0..20).map(|n| millis(n * 500)) {
+            let world = World::with_formed(3).await;
+            world.scale("c", 5);
+            world.run_for(after).await;
+            world.scale("c", 3);
+            world.until_settled("c", 3, secs(180)).await;
+        }
+    }
 }

@@ -1,8 +1,9 @@
 //! Packets between two followers are dropped. Both serve through the leader, their Pods stay Ready, and no event tells.
 
-use etcd_operator_core::view::PdbState;
+use etcd_operator_api::conditions;
+use etcd_operator_core::reason::Reason;
 
-use crate::world::{World, secs};
+use crate::world::{World, items, secs};
 
 /// A cluster that has long been idle, and the two followers whose link has just died.
 async fn with_dead_link(replicas: usize, followers: [usize; 2]) -> (World, [String; 2]) {
@@ -15,13 +16,6 @@ async fn with_dead_link(replicas: usize, followers: [usize; 2]) -> (World, [Stri
     (world, ends)
 }
 
-fn min_available(world: &World) -> usize {
-    let uid = world.key("c").uid;
-    let state = world.at(|s| s.truth.budgets[&uid].state);
-    let PdbState::Present { min_available, .. } = state else { panic!("{state:?}") };
-    min_available
-}
-
 fn probes(world: &World) -> usize {
     world.at(|s| s.journal.looks.len())
 }
@@ -30,19 +24,21 @@ fn probes(world: &World) -> usize {
 async fn a_dead_link_in_an_idle_cluster_is_reported_and_blocks_evictions_until_it_works_again() {
     for (replicas, followers) in [(3, [0, 1]), (5, [0, 3]), (5, [1, 2])] {
         let (mut world, ends) = with_dead_link(replicas, followers).await;
-        let blocks = |w: &World| w.degraded("c") == "PeerUnreachable" && min_available(w) == replicas;
+        let blocks =
+            |w: &World| w.degraded("c") == "PeerUnreachable" && w.min_available("c") == Some(replicas);
         world.until("it is reported", secs(70), blocks).await;
         world.run_for(secs(600)).await;
         assert!(blocks(&world));
         let status = world.status("c").unwrap();
         assert!(ends.iter().all(|end| status.degraded.message.contains(end)), "{status:?}");
-        assert_eq!(status.record.broken_links.len(), 2, "{status:?}");
-        assert_eq!(status.disruptions.unwrap().reason.as_str(), "BudgetExhausted");
+        assert_eq!(items(status.field("brokenLinks")).len(), 2, "{status:?}");
+        assert_eq!(status.reason(conditions::DISRUPTIONS_ALLOWED), Some(Reason::BudgetExhausted));
 
         world.mend_links();
-        let is_over = |w: &World| w.degraded("c") == "Reconciled" && min_available(w) == replicas / 2 + 1;
+        let is_over =
+            |w: &World| w.degraded("c") == "Reconciled" && w.min_available("c") == Some(replicas / 2 + 1);
         world.until("it is over", secs(25), is_over).await;
-        assert_eq!(world.status("c").unwrap().record.broken_links, []);
+        assert!(items(world.status("c").unwrap().field("brokenLinks")).is_empty());
         world.run_for(secs(300)).await;
         let before = probes(&world);
         world.run_for(secs(600)).await;
@@ -59,6 +55,6 @@ async fn an_operator_restart_does_not_lower_the_pdb_while_the_link_is_dead() {
     world.start_operator().await;
     for _ in 0..120 {
         world.run_for(secs(1)).await;
-        assert_eq!((world.degraded("c"), min_available(&world)), ("PeerUnreachable", 3));
+        assert_eq!((world.degraded("c"), world.min_available("c")), ("PeerUnreachable", Some(3)));
     }
 }

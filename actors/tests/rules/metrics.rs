@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_actors::Metric;
-use etcd_operator_core::{spec::RefusedField, version::EtcdVersion};
+use etcd_operator_api::labels;
 use etcd_operator_kubernetes::client::error::ApiFailure;
+use serde_json::json;
 
-use crate::world::{Fault, World, secs};
+use crate::world::{Fault, Fields as _, Kind, World, secs};
 
 /// Series by the name of their metric, without those of histograms' buckets.
 fn series(world: &World) -> BTreeMap<String, BTreeSet<String>> {
@@ -76,7 +77,7 @@ async fn a_cluster_has_no_more_series_than_the_table_says_and_none_once_it_is_go
         }
     }
     assert!(!about(&series(&world), r#"etcd_cluster="c""#).is_empty());
-    world.edit_cluster("c", |c| c.deleting = true);
+    world.delete(Kind::Cluster, "c");
     world.run_for(secs(60)).await;
     assert_eq!(about(&series(&world), r#"etcd_cluster="c""#), Vec::<&String>::new());
 }
@@ -159,7 +160,7 @@ async fn a_wait_keeps_its_start_time_until_its_reason_changes() {
         value(&world, &format!("cluster_waiting_since_timestamp_seconds{{{labels}}}"))
     };
     let began = (world.now().0 / 1_000) as f64;
-    world.edit_cluster("c", |c| c.paused = true);
+    world.pause("c", true);
     world.run_for(secs(10)).await;
     let first = since("ReconcilePaused").unwrap();
     assert!((began..=began + 10.0).contains(&first), "{first}, paused at {began}");
@@ -167,10 +168,8 @@ async fn a_wait_keeps_its_start_time_until_its_reason_changes() {
     world.run_for(secs(120)).await;
     assert_eq!(since("ReconcilePaused"), Some(first));
 
-    world.edit_cluster("c", |c| {
-        c.paused = false;
-        c.refused = vec![RefusedField { field: "spec.tls".into(), why: "it is wrong".into() }];
-    });
+    world.pause("c", false);
+    world.edit_spec("c", json!({"version": "3.4.0"}));
     world.run_for(secs(10)).await;
     assert_eq!(since("ReconcilePaused"), None);
     assert!(since("InvalidSpec") >= Some(began + 130.0), "{}", world.metrics());
@@ -181,9 +180,9 @@ async fn a_rollout_shows_as_a_change_in_flight_until_it_is_over() {
     let world = World::with_formed(3).await;
     let restarting = |w: &World| value(w, r#"changes_in_flight{change="restarting"}"#);
     assert_eq!(restarting(&world), None);
-    world.edit_cluster("c", |c| c.blueprint.pod = "edited".into());
+    world.limit_memory("c", "1Gi");
     world.until("a restart shows", secs(60), |w| restarting(w) == Some(1.0)).await;
-    let edited = |w: &World| w.at(|s| s.truth.members.values().all(|m| m.view.blueprint.pod == "edited"));
+    let edited = |w: &World| w.all(Kind::Member).iter().all(|m| m.memory_limit() == "1Gi");
     let over = |w: &World| edited(w) && w.is_settled("c", 3) && restarting(w).is_none();
     world.until("no restart shows after the rollout", secs(300), over).await;
 }
@@ -191,13 +190,7 @@ async fn a_rollout_shows_as_a_change_in_flight_until_it_is_over() {
 /// It ends while the other members are fenced: this world cannot run the Pod of a recovery.
 #[tokio::test(start_paused = true)]
 async fn a_recovery_shows_as_the_reason_of_its_actions() {
-    let mut world = World::new(1);
-    world.create_cluster("c", 3);
-    // A recovery is refused without a version that is safe for it.
-    world.edit_cluster("c", |c| c.blueprint.version = Some(EtcdVersion::new(3, 6, 16)));
-    world.start_operator().await;
-    world.until_settled("c", 3, secs(120)).await;
-    world.run_for(secs(6)).await;
+    let world = World::with_formed(3).await;
     let members = world.members("c");
     for member in &members[..2] {
         world.hold(member);
@@ -205,6 +198,6 @@ async fn a_recovery_shows_as_the_reason_of_its_actions() {
     world.until("the quorum is lost", secs(60), |w| w.available("c") == "QuorumLost").await;
     let fenced = |w: &World| value(w, r#"actions_total{action="DeletePod",reason="Recovering"}"#);
     assert_eq!(fenced(&world), None);
-    world.edit_cluster("c", |c| c.recover_from = Some(format!("{} force", members[2])));
+    world.annotate("c", labels::RECOVER_FROM, &format!("{} force", members[2]));
     world.until("the recovery shows", secs(60), |w| fenced(w).is_some()).await;
 }

@@ -1,7 +1,7 @@
 //! Only the operator is cut off from the Pods, by a NetworkPolicy or a node without a Pod network. The API server is
 //! reachable, the members serve their clients, and the Pods are Ready.
 
-use crate::world::{World, secs};
+use crate::world::{Fields as _, Kind, World, secs};
 
 /// Pods that were ended, in their order.
 fn ended(world: &World) -> Vec<String> {
@@ -22,7 +22,7 @@ async fn a_spec_edited_while_the_operator_is_cut_off_ends_no_pod_and_rolls_one_b
     let before = writes(&world);
     world.cut_off("c", true);
     world.run_for(secs(10)).await;
-    world.edit_cluster("c", |c| c.blueprint.pod = "edited".into());
+    world.limit_memory("c", "1Gi");
     world.until("it is told", secs(120), |w| w.available("c") == "OperatorCutOff").await;
     world.run_for(secs(3_600)).await;
     assert_eq!(ended(&world), [""; 0]);
@@ -31,7 +31,7 @@ async fn a_spec_edited_while_the_operator_is_cut_off_ends_no_pod_and_rolls_one_b
     world
         .until("all have the edited spec", secs(300), |w| {
             assert!(w.standing("c").serving >= 2, "{:?}", w.standing("c"));
-            let edited = w.at(|s| s.truth.members.values().all(|m| m.view.blueprint.pod == "edited"));
+            let edited = w.all(Kind::Member).iter().all(|m| m.memory_limit() == "1Gi");
             edited && w.is_settled("c", 3)
         })
         .await;

@@ -131,12 +131,10 @@ async fn a_member_that_no_object_accounts_for_stops_all_effects_until_a_person_a
 #[tokio::test(start_paused = true)]
 async fn a_paused_cluster_sees_no_effect_and_goes_on_afterwards() {
     let world = World::with_formed(1).await;
-    world.edit_cluster("c", |c| {
-        c.paused = true;
-        c.replicas = 3;
-    });
+    world.pause("c", true);
+    world.scale("c", 3);
     world.run_for(secs(120)).await;
     assert_eq!(world.members("c").len(), 1);
-    world.edit_cluster("c", |c| c.paused = false);
+    world.pause("c", false);
     world.until_settled("c", 3, secs(60)).await;
 }

@@ -1,17 +1,15 @@
 //! A quota falls only on sizes that were read after the edit.
 
+use serde_json::json;
+
 use crate::world::{World, secs};
 
 /// The databases of an idle cluster grow to this size just before its quota falls to 100,000 bytes.
 async fn lowered_after_growth(size: u64) -> World {
-    let mut world = World::new(1);
-    world.create_cluster("c", 3);
-    world.edit_cluster("c", |c| (c.blueprint.quota, c.has_quota) = (1_000_000, true));
-    world.start_operator().await;
-    world.until_settled("c", 3, secs(120)).await;
+    let world = World::with_formed_spec(3, json!({"options": {"quotaBackendBytes": 1_000_000}})).await;
     world.run_for(secs(300)).await;
     world.at(|s| s.etcd.sizes = s.etcd.instances[0].members.iter().map(|m| (m.id, (size, size))).collect());
-    world.edit_cluster("c", |c| (c.blueprint.quota, c.generation) = (100_000, 2));
+    world.edit_spec("c", json!({"options": {"quotaBackendBytes": 100_000}}));
     world
 }
 
@@ -49,13 +47,9 @@ async fn a_refused_quota_goes_ahead_whichever_member_is_defragmented_last() {
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_history_has_filled_cures_itself_unless_it_has_a_retention() {
     for has_retention in [false, true] {
-        let mut world = World::new(1);
-        world.create_cluster("c", 3);
-        world.edit_cluster("c", |c| {
-            (c.blueprint.quota, c.has_quota, c.has_retention) = (1_000_000, true, has_retention);
-        });
-        world.start_operator().await;
-        world.until_settled("c", 3, secs(120)).await;
+        let options =
+            json!({"quotaBackendBytes": 1_000_000, "autoCompactionRetention": has_retention.then_some("1h")});
+        let world = World::with_formed_spec(3, json!({"options": options})).await;
         world.run_for(secs(300)).await;
         world.at(|s| {
             s.etcd.sizes = s.etcd.instances[0].members.iter().map(|m| (m.id, (1_000_000, 990_000))).collect();

@@ -82,30 +82,6 @@ async fn after_a_restart_a_cluster_that_needs_work_does_not_wait_for_the_settled
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_restart_every_cluster_is_monitored_before_the_other_members_are_probed() {
-    let mut world = World::new(1);
-    world.starts_per_second = 1_000;
-    let names: Vec<String> = (100..220).map(|n| format!("c{n}")).collect();
-    names.iter().for_each(|name| world.create_cluster(name, 2));
-    world.start_operator().await;
-    world.run_for(secs(10)).await;
-    world.stop_operator().await;
-    world.at(|s| (s.journal.looks, s.knobs.etcd_read) = (Vec::new(), millis(900)));
-    world.start_operator().await;
-    let probes =
-        |w: &World, name: &String| w.at(|s| s.journal.looks.iter().filter(|(_, of)| of == name).count());
-    world.until("each has had a probe", secs(10), |w| names.iter().all(|name| probes(w, name) > 0)).await;
-    // The first 24 did not queue.
-    assert_eq!(names.iter().filter(|name| probes(&world, name) == 1).count(), 96);
-    // The last one fails, and no Pod event shows it.
-    let last = world.at(|s| s.journal.looks.last().unwrap().1.clone());
-    world.at(|s| s.faults.unheard_per_mille = 1_000);
-    world.members(&last).iter().for_each(|member| world.hold(member));
-    world.until("it does not wait for its turn", millis(2_500), |w| probes(w, &last) > 1).await;
-    world.until("all members are probed", secs(10), |w| names.iter().all(|name| probes(w, name) > 1)).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn clusters_that_wait_for_their_start_do_not_delay_a_stop() {
     let mut world = World::new(1);
     world.starts_per_second = 1_000;
@@ -149,4 +125,34 @@ async fn nothing_is_tried_again_sooner_than_the_api_server_asks() {
     world.run_for(secs(24)).await;
     assert_eq!(world.at(|s| s.journal.begun.len()), tries);
     world.until_settled("c", 1, secs(60)).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_restart_every_cluster_is_monitored_before_the_other_members_are_probed() {
+        let mut world = World::new(1);
+        world.starts_per_second = 1_000;
+        let names: Vec<String> = (100..220).map(|n| format!("c{n}")).collect();
+        names.iter().for_each(|name| world.create_cluster(name, 2));
+        world.start_operator().await;
+        world.run_for(secs(10)).await;
+        world.stop_operator().await;
+        world.at(|s| (s.journal.looks, s.knobs.etcd_read) = (Vec::new(), millis(900)));
+        world.start_operator().await;
+        let probes =
+            |w: &World, name: &String| w.at(|s| s.journal.looks.iter().filter(|(_, of)| of == name).count());
+        world.until("each has had a probe", secs(10), |w| names.iter().all(|name| probes(w, name) > 0)).await;
+        // The first 24 did not queue.
+        assert_eq!(names.iter().filter(|name| probes(&world, name) == 1).count(), 96);
+        // The last one fails, and no Pod event shows it.
+        let last = world.at(|s| s.journal.looks.last().unwrap().1.clone());
+        world.at(|s| s.faults.unheard_per_mille = 1_000);
+        world.members(&last).iter().for_each(|member| world.hold(member));
+        world.until("it does not wait for its turn", millis(2_500), |w| probes(w, &last) > 1).await;
+        world
+            .until("all members are probed", secs(10), |w| names.iter().all(|name| probes(w, name) > 1))
+            .await;
+    }
 }

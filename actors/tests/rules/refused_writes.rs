@@ -1,9 +1,11 @@
 //! A write that is refused for 30 seconds is reported in the status, and so is a learner that makes no progress.
 
+use etcd_operator_api::labels;
 use etcd_operator_core::etcd::Refusal;
 use etcd_operator_kubernetes::client::error::ApiFailure;
+use serde_json::json;
 
-use crate::world::{Fault, World, secs};
+use crate::world::{Fault, Fields as _, Kind, World, secs};
 
 const MESSAGE: &str = "not on Fridays";
 
@@ -47,29 +49,12 @@ async fn is_reported(verb: &'static str, replicas: usize, change: impl Fn(&World
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_write_of_a_growth_is_in_the_status_within_30_seconds() {
-    for verb in
-        ["PutBudget", "CreateMember", "CreatePvc", "RecordJoin", "CreatePod", "PatchPod", "WriteMemberStatus"]
-    {
-        is_reported(verb, 4, |world| world.scale("c", 4)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_refused_eviction_is_in_the_status_within_30_seconds() {
-    let edit = |world: &World| {
-        world.edit_cluster("c", |c| c.blueprint.pod = "edited".into());
-    };
-    is_reported("EvictPod", 3, edit).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_refusal_ends_when_the_write_is_no_longer_wanted() {
     let world = World::with_formed(1).await;
     world.fault(&["CreateMember"], u32::MAX, Fault::Api(ApiFailure::Forbidden(MESSAGE.into())));
     world.scale("c", 2);
     world.until("it is reported", secs(30), |w| w.degraded("c") == "ObjectRefused").await;
-    world.edit_cluster("c", |c| c.paused = true);
+    world.pause("c", true);
     world.until("it is over", secs(120), |w| w.degraded("c") != "ObjectRefused").await;
 }
 
@@ -108,7 +93,7 @@ async fn a_learner_without_progress_is_named_after_a_minute() {
     world.until("the learner's EtcdMember", secs(60), |w| w.members("c").len() == 2).await;
     let learner = world.members("c").pop().unwrap();
     world.hold(&learner);
-    world.until("its Pod", secs(60), |w| w.at(|s| s.truth.pods.len()) == 2).await;
+    world.until("its Pod", secs(60), |w| w.all(Kind::Pod).len() == 2).await;
     let named =
         |w: &World| w.status("c").unwrap().progressing.message.contains(&format!("learner {learner}"));
     let took = world.until("it is named", secs(70), named).await;
@@ -122,7 +107,39 @@ async fn conflicts_keep_no_foreign_pod_in_the_client_service_until_the_resync() 
     let world = World::with_formed(3).await;
     world.run_for(secs(60)).await;
     world.fault(&["RemoveVoterLabel"], 4, Fault::Api(ApiFailure::Conflict("the kubelet wrote".into())));
-    world.at(|s| s.foreign_pods.extend(["c-old-a", "c-old-b", "c-old-c"].map(Into::into)));
-    world.touch("c");
-    world.until("none is selected", secs(1), |w| w.at(|s| s.foreign_pods.is_empty())).await;
+    let foreign = ["c-old-a", "c-old-b", "c-old-c"];
+    for name in foreign {
+        let labels = json!({labels::MANAGED_BY: labels::MANAGED_BY_VALUE, labels::CLUSTER: "c",
+            labels::COMPONENT: name, labels::ROLE: labels::ROLE_VOTER});
+        world.create(Kind::Pod, name, json!({"metadata": {"labels": labels}}));
+    }
+    let is_selected = |name: &&str| world.get(Kind::Pod, name).unwrap().label(labels::ROLE).is_some();
+    world.until("none is selected", secs(1), |_| !foreign.iter().any(is_selected)).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_write_of_a_growth_is_in_the_status_within_30_seconds() {
+        for verb in [
+            "PutBudget",
+            "CreateMember",
+            "CreatePvc",
+            "RecordJoin",
+            "CreatePod",
+            "PatchPod",
+            "WriteMemberStatus",
+        ] {
+            is_reported(verb, 4, |world| world.scale("c", 4)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_eviction_is_in_the_status_within_30_seconds() {
+        let edit = |world: &World| {
+            world.limit_memory("c", "1Gi");
+        };
+        is_reported("EvictPod", 3, edit).await;
+    }
 }

@@ -2,23 +2,21 @@
 
 use std::cell::Cell;
 
-use crate::world::{Object, PdbObj, World, millis, secs};
+use etcd_operator_api::labels;
+use serde_json::json;
+
+use crate::world::{Fields as _, Kind, World, millis, secs};
 
 fn edit(world: &World, cluster: &str) {
-    world.edit_cluster(cluster, |c| c.blueprint.pod = "edited".into());
+    world.limit_memory(cluster, "1Gi");
 }
 
 fn set_pdb_refuses(world: &World, cluster: &str, refuses: bool) {
-    let (uid, now) = (world.key(cluster).uid, world.now());
-    world.at(|s| {
-        let rv = s.next();
-        let budget = PdbObj { rv, refuses, ..s.truth.budgets[&uid].clone() };
-        s.put(now, Object::Budget(uid, Some(budget)));
-    });
+    world.patch(Kind::Budget, cluster, json!({"status": {"disruptionsAllowed": u8::from(!refuses)}}));
 }
 
 fn evictions(world: &World, cluster: &str) -> usize {
-    world.done().iter().filter(|done| done.verb == "EvictPod" && done.cluster == cluster).count()
+    world.at(|s| s.journal.count(cluster, "EvictPod"))
 }
 
 fn progressing(world: &World, cluster: &str) -> &'static str {
@@ -57,7 +55,7 @@ async fn most_at_once(world: &World, names: &[&str]) -> usize {
     let most = Cell::new(0);
     names.iter().for_each(|name| edit(world, name));
     let done = |w: &World| {
-        let rolling = w.at(|s| s.truth.members.values().filter(|m| m.view.permit.is_some()).count());
+        let rolling = w.all(Kind::Member).iter().filter(|m| m.annotation(labels::PERMIT).is_some()).count();
         most.set(most.get().max(rolling));
         names.iter().all(|name| is_rolled(w, name))
     };
@@ -115,7 +113,7 @@ async fn a_waiting_rollout_starts_as_soon_as_a_place_is_free() {
     let world = with_queue().await;
     world.run_for(secs(100)).await;
     assert_eq!(evictions(&world, "c"), 0);
-    world.edit_cluster("a", |c| c.paused = true);
+    world.pause("a", true);
     world.until("c begins", millis(500), |w| evictions(w, "c") == 1).await;
 }
 
@@ -147,14 +145,6 @@ async fn the_queue_forms_again_after_an_operator_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_change_of_many_namespaces_restarts_no_more_clusters_at_once_than_the_process_allows() {
-    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
-    let world = tenants((3, 2), &names).await;
-    assert_eq!(most_at_once(&world, &names).await, 3);
-    world.check();
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_tenant_whose_rollout_hangs_holds_up_the_others_for_five_minutes() {
     let world = tenants((1, 2), &["a", "b"]).await;
     hang(&world, &["a"]).await;
@@ -163,23 +153,6 @@ async fn a_tenant_whose_rollout_hangs_holds_up_the_others_for_five_minutes() {
     assert!(world.status("b").unwrap().progressing.message.contains("--max-concurrent-rollouts"));
     let waited = world.until("b begins", secs(310), |w| evictions(w, "b") == 1).await;
     assert!(waited > secs(290), "{waited:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_wait_for_the_process_uses_up_neither_the_turn_in_the_namespace_nor_the_deadline() {
-    let world = tenants((1, 1), &["a", "b", "c", "d1", "d2", "e"]).await;
-    hang(&world, &["a", "b", "c"]).await;
-    for name in ["d1", "d2"] {
-        edit(&world, name);
-        world.run_for(secs(1)).await;
-    }
-    world.run_for(secs(800)).await;
-    assert_eq!((progressing(&world, "d1"), world.degraded("d1")), ("RolloutQueued", "Reconciled"));
-    // If the turn of d1 in its namespace had run out, d2 would be ahead of e.
-    edit(&world, "e");
-    world.until("e begins", secs(250), |w| evictions(w, "e") == 1).await;
-    assert_eq!((evictions(&world, "d1"), evictions(&world, "d2")), (3, 0));
-    world.until("d2 has restarted", secs(200), |w| is_rolled(w, "d2")).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,4 +165,33 @@ async fn a_cluster_with_a_member_down_does_not_wait_for_other_namespaces() {
     world.hold(&down);
     let restarted = |w: &World| w.done().iter().any(|done| done.verb == "DeletePod" && done.member == down);
     world.until("it gets the new spec", secs(10), restarted).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn one_change_of_many_namespaces_restarts_no_more_clusters_at_once_than_the_process_allows() {
+        let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+        let world = tenants((3, 2), &names).await;
+        assert_eq!(most_at_once(&world, &names).await, 3);
+        world.check();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_the_process_uses_up_neither_the_turn_in_the_namespace_nor_the_deadline() {
+        let world = tenants((1, 1), &["a", "b", "c", "d1", "d2", "e"]).await;
+        hang(&world, &["a", "b", "c"]).await;
+        for name in ["d1", "d2"] {
+            edit(&world, name);
+            world.run_for(secs(1)).await;
+        }
+        world.run_for(secs(800)).await;
+        assert_eq!((progressing(&world, "d1"), world.degraded("d1")), ("RolloutQueued", "Reconciled"));
+        // If the turn of d1 in its namespace had run out, d2 would be ahead of e.
+        edit(&world, "e");
+        world.until("e begins", secs(250), |w| evictions(w, "e") == 1).await;
+        assert_eq!((evictions(&world, "d1"), evictions(&world, "d2")), (3, 0));
+        world.until("d2 has restarted", secs(200), |w| is_rolled(w, "d2")).await;
+    }
 }

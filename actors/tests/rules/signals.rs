@@ -3,7 +3,7 @@
 
 use etcd_operator_core::guard::Call;
 
-use crate::world::{Kind, World, secs};
+use crate::world::{World, secs};
 
 async fn idle(replicas: usize) -> World {
     let world = World::with_formed(replicas).await;
@@ -14,14 +14,6 @@ async fn idle(replicas: usize) -> World {
 fn followers(world: &World) -> Vec<String> {
     let leader = world.leader("c");
     world.members("c").into_iter().filter(|name| *name != leader).collect()
-}
-
-fn lose_node(world: &World, member: &str) {
-    let now = world.now();
-    world.at(|s| {
-        s.faults.dead_nodes.push(member.to_owned());
-        s.settle(now);
-    });
 }
 
 #[tokio::test(start_paused = true)]
@@ -41,7 +33,7 @@ async fn a_quorum_that_is_lost_with_two_nodes_is_reported_while_their_pods_are_r
         if with_leader {
             lost[0] = world.leader("c");
         }
-        lost.iter().for_each(|member| lose_node(&world, member));
+        lost.iter().for_each(|member| world.lose_node(member));
         world.until("it is reported", secs(10), |w| w.available("c") == "QuorumLost").await;
         let message = world.status("c").unwrap().available.message;
         assert!(lost.iter().all(|member| message.contains(member)), "{message}");
@@ -52,10 +44,10 @@ async fn a_quorum_that_is_lost_with_two_nodes_is_reported_while_their_pods_are_r
 async fn a_lost_leader_is_replaced_in_the_status_and_the_cluster_stays_available() {
     let world = idle(3).await;
     let old = world.leader("c");
-    lose_node(&world, &old);
+    world.lose_node(&old);
     let has_new_leader = |w: &World| {
         assert!(matches!(w.available("c"), "QuorumHealthy" | "QuorumAvailable"), "{:?}", w.status("c"));
-        w.status("c").unwrap().leader.is_some_and(|leader| leader.0 != old)
+        w.status("c").unwrap().field("leader").as_str().is_some_and(|leader| leader != old)
     };
     world.until("the status has the new leader", secs(10), has_new_leader).await;
 }
@@ -118,8 +110,8 @@ async fn a_cluster_without_a_standing_connection_is_polled() {
 async fn the_standing_connection_stays_while_the_cluster_is_unknown() {
     let world = idle(3).await;
     let before = world.at(|s| s.journal.monitors);
-    for is_known in [false, true] {
-        world.at(|s| s.stores.set_filled(Kind::Cluster, is_known));
+    for is_unknown in [true, false] {
+        world.at(|s| s.faults.clusters_unknown = is_unknown);
         world.touch("c");
         world.run_for(secs(10)).await;
     }

@@ -2,6 +2,7 @@
 //! to a write.
 
 use etcd_operator_kubernetes::client::error::ApiFailure;
+use serde_json::Value;
 
 use crate::world::{Fault, Kind, World, millis, secs};
 
@@ -9,13 +10,14 @@ use crate::world::{Fault, Kind, World, millis, secs};
 async fn a_cache_that_shows_no_members_creates_none_when_a_live_list_shows_three() {
     let mut world = World::with_formed(3).await;
     world.kill_operator().await;
-    let uid = world.key("c").uid;
-    world.at(|s| {
-        s.stores.objects.members.clear();
+    let stale = |object: &mut Value| {
         // Not even the record of the cluster is believed to be there.
-        let stale = s.stores.objects.clusters.get_mut(&uid).unwrap();
-        stale.view.recorded.cluster_id = None;
-    });
+        if object["kind"] == "EtcdCluster" {
+            object["status"]["clusterID"].take();
+        }
+        object["kind"] != "EtcdMember"
+    };
+    world.at(|s| s.faults.stale_lists = Some(stale));
     let before = world.done().len();
     world.start_operator().await;
     world.run_for(secs(300)).await;
@@ -28,7 +30,7 @@ async fn a_cache_that_shows_no_members_creates_none_when_a_live_list_shows_three
 async fn a_member_watch_that_is_20_s_behind_makes_exactly_two_new_members() {
     for restarted in [false, true] {
         let mut world = World::with_formed(1).await;
-        world.at(|s| s.stores.set_delay(Kind::Member, 20_000));
+        world.delay_watch(Kind::Member, secs(20));
         world.scale("c", 3);
         if restarted {
             let begun = |w: &World| w.at(|s| s.journal.count("c", "CreateMember")) == 2;
@@ -50,7 +52,7 @@ async fn a_create_of_a_member_whose_answer_was_lost_is_repeated_under_the_same_n
         Fault::Late { answer: secs(1), lands: millis(1_500) },
     ] {
         let world = World::with_formed(1).await;
-        world.at(|s| s.stores.set_delay(Kind::Member, 3_000));
+        world.delay_watch(Kind::Member, secs(3));
         world.fault(&["CreateMember"], 1, fault.clone());
         world.scale("c", 2);
         world.until_settled("c", 2, secs(300)).await;
@@ -68,25 +70,16 @@ async fn a_create_of_a_member_whose_answer_was_lost_is_repeated_under_the_same_n
 
 #[tokio::test(start_paused = true)]
 async fn a_cache_that_has_not_synced_leads_to_no_effect() {
-    for kind in Kind::ALL {
+    for kind in Kind::OF_CLUSTER {
         let mut world = World::new(1);
         world.create_cluster("c", 3);
         world.run_for(secs(1)).await;
-        world.at(|s| s.stores.set_filled(kind, false));
+        world.withhold_list(Some(kind));
         world.start_operator().await;
         world.run_for(secs(30)).await;
         let done = world.done();
-        let harmless = |verb| match kind {
-            // What has been looked for and is absent may be made: its own name protects it.
-            Kind::Pod => !matches!(verb, "CreatePod" | "DeletePod" | "EvictPod"),
-            Kind::Pvc => !matches!(verb, "CreatePvc" | "CreatePod"),
-            Kind::Service => verb == "WriteStatus",
-            // Until then the seed is all there is.
-            Kind::Budget => !matches!(verb, "PutBudget" | "DeleteBudget" | "RecordJoin"),
-            Kind::Cluster | Kind::Member => false,
-        };
-        assert!(done.iter().all(|d| harmless(d.verb)), "{kind:?}: {done:?}");
-        world.at(|s| s.stores.set_filled(kind, true));
+        assert!(done.is_empty(), "{kind:?}: {done:?}");
+        world.withhold_list(None);
         world.touch_all();
         world.until_settled("c", 3, secs(120)).await;
     }
@@ -94,17 +87,16 @@ async fn a_cache_that_has_not_synced_leads_to_no_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_operator_whose_cache_has_not_synced_touches_nothing_that_runs() {
-    for kind in Kind::ALL {
+    for kind in Kind::OF_CLUSTER {
         let mut world = World::with_formed(3).await;
         world.kill_operator().await;
         let before = world.done().len();
-        world.at(|s| s.stores.set_filled(kind, false));
+        world.withhold_list(Some(kind));
         world.start_operator().await;
         world.run_for(secs(120)).await;
         let made: Vec<_> = world.done().split_off(before);
-        let status = |verb| matches!(verb, "WriteStatus" | "WriteMemberStatus");
-        assert!(made.iter().all(|d| status(d.verb)), "{kind:?}: {made:?}");
-        world.at(|s| s.stores.set_filled(kind, true));
+        assert!(made.is_empty(), "{kind:?}: {made:?}");
+        world.withhold_list(None);
         world.touch_all();
         world.until_settled("c", 3, secs(60)).await;
     }
@@ -114,8 +106,7 @@ async fn a_restarted_operator_whose_cache_has_not_synced_touches_nothing_that_ru
 async fn a_cluster_that_cannot_be_read_live_lets_no_member_go() {
     let mut world = World::with_formed(3).await;
     world.kill_operator().await;
-    let uid = world.key("c").uid;
-    world.at(|s| s.stores.objects.clusters.remove(&uid));
+    world.at(|s| s.faults.stale_lists = Some(|object| object["kind"] != "EtcdCluster"));
     world.fault(&["ReadCluster"], u32::MAX, Fault::Api(ApiFailure::Forbidden("etcdclusters".into())));
     let before = world.done().len();
     world.start_operator().await;
@@ -138,7 +129,7 @@ async fn a_member_whose_volume_was_replaced_is_not_started_on_it_and_is_itself_r
     let member = world.members("c")[2].clone();
     world.replace_volume(&member);
     world.run_for(secs(600)).await;
-    assert!(world.at(|s| !s.truth.pods.contains_key(&member)));
+    assert!(world.get(Kind::Pod, &member).is_none());
     let members = world.members("c");
     assert!(members.len() == 3 && !members.contains(&member), "{members:?}");
     assert_eq!(world.degraded("c"), "Reconciled");

@@ -1,9 +1,9 @@
 //! The status is correct within seconds, even while actions are slow or failing.
 
-use etcd_operator_core::{reason::Reason, spec::SpecWarning};
 use etcd_operator_kubernetes::client::error::ApiFailure;
+use serde_json::json;
 
-use crate::world::{Fault, World, secs};
+use crate::world::{Fault, Kind, World, secs};
 
 /// Everything but the status itself.
 const EFFECTS: [&str; 12] = [
@@ -28,14 +28,14 @@ async fn a_cluster_whose_members_are_all_silent_is_unreachable_within_seconds() 
     world.mute("c", true);
     let took = world.until("it is told", secs(60), |w| w.available("c") == "ClusterUnreachable").await;
     assert!(took <= secs(15), "{took:?}");
-    let pods = world.at(|s| s.truth.pods.len());
+    let pods = world.all(Kind::Pod).len();
     let looks = |w: &World| w.at(|s| s.journal.looks.len());
     let before = looks(&world);
     world.run_for(secs(3_600)).await;
     // Once in ten seconds for each member, less a fifth of jitter.
     let an_hour = looks(&world) - before;
     assert!(an_hour <= 3 * 500, "{an_hour} looks in an hour");
-    assert_eq!(world.at(|s| s.truth.pods.len()), pods, "nothing is rebuilt without being asked");
+    assert_eq!(world.all(Kind::Pod).len(), pods, "nothing is rebuilt without being asked");
     world.mute("c", false);
     let took = world.until("it is told", secs(60), |w| w.available("c") == "QuorumHealthy").await;
     assert!(took <= secs(15), "{took:?}");
@@ -113,9 +113,9 @@ async fn a_situation_that_does_not_change_is_written_once() {
 #[tokio::test(start_paused = true)]
 async fn a_status_converges_while_somebody_else_writes_the_cluster_every_second() {
     let world = World::with_cluster(3).await;
-    for _ in 0..120 {
+    for second in 0..120 {
         world.run_for(secs(1)).await;
-        world.edit_cluster("c", |_| {});
+        world.annotate("c", "example.com/second", &second.to_string());
     }
     assert!(world.is_settled("c", 3), "{:?}", world.status("c"));
 }
@@ -149,26 +149,26 @@ async fn a_restarted_operator_reports_a_lost_quorum_within_seconds() {
 async fn a_spec_that_may_do_harm_is_reported_once_and_again_after_it_has_changed() {
     let mut world = World::with_formed(1).await;
     let told =
-        |w: &World| w.at(|s| s.journal.told.iter().filter(|t| t.contains("MemoryLimitTooSmall")).count());
+        |w: &World| w.at(|s| s.journal.told.iter().filter(|t| t.contains("RetentionNotRevisions")).count());
     let metric =
-        r#"{namespace="ns",etcd_cluster="c",condition="SpecWarnings",reason="MemoryLimitTooSmall"} 1"#;
-    let warnings = |message: &'static str| {
-        let warning = SpecWarning { reason: Reason::MemoryLimitTooSmall, message: message.into() };
-        world.edit_cluster("c", |c| c.warnings = vec![warning]);
+        r#"{namespace="ns",etcd_cluster="c",condition="SpecWarnings",reason="RetentionNotRevisions"} 1"#;
+    let retain = |world: &World, retention: &str| {
+        let options = json!({"autoCompactionMode": "revision", "autoCompactionRetention": retention});
+        world.edit_spec("c", json!({"options": options}));
     };
     assert!(!world.metrics().contains("SpecWarnings"));
-    warnings("64Mi is too small");
+    retain(&world, "1h");
     world.run_for(secs(600)).await;
     assert_eq!((told(&world), world.counter("spec_warnings")), (1, 1));
     assert!(world.metrics().contains(metric), "{}", world.metrics());
-    warnings("32Mi is too small");
+    retain(&world, "2h");
     world.run_for(secs(600)).await;
     assert_eq!((told(&world), world.counter("spec_warnings")), (2, 2));
     world.kill_operator().await;
     world.start_operator().await;
     world.run_for(secs(600)).await;
     assert_eq!(told(&world), 2, "a restart sends no Event");
-    world.edit_cluster("c", |c| c.warnings = vec![]);
+    retain(&world, "1000");
     world.run_for(secs(60)).await;
     assert_eq!(told(&world), 2);
     assert!(!world.metrics().contains("SpecWarnings"), "it is over");

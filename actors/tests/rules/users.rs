@@ -1,24 +1,23 @@
 //! The spec's users are reconciled independently of other actions, and cost no write once they exist.
 
-use std::sync::Arc;
+use etcd_operator_api::{conditions, labels};
+use etcd_operator_core::reason::Reason;
+use k8s_openapi::ByteString;
+use serde_json::json;
 
-use etcd_operator_core::{
-    accounts::{UserView, UsersView},
-    login::{PasswordId, RootView, SpecPassword, StoredPasswords},
-    reason::Reason,
-};
-
-use crate::world::{World, secs};
+use crate::world::{Kind, World, secs};
 
 /// Gives the spec authentication, and this one user.
 pub(super) fn set_users(world: &World, name: &str) {
-    let id = PasswordId(1);
-    let user = UserView { password: Some(SpecPassword::Usable(id)), roles: Default::default() };
-    let spec = UsersView { users: [(name.to_owned(), user)].into(), ..UsersView::default() };
-    let kept = StoredPasswords { password: Some(id), next: None };
-    let root =
-        RootView { secret: "pw".into(), wanted: SpecPassword::Usable(id), kept, ..RootView::default() };
-    world.edit_cluster("c", |c| (c.root, c.users) = (Some(root), Some(Arc::new(spec))));
+    if world.get(Kind::Secret, "password").is_none() {
+        let data = json!({"username": ByteString("root".into()), "password": ByteString("secret".into())});
+        let secret = json!({"metadata": {"labels": {labels::PASSWORD_FOR: "c"}}, "data": data});
+        world.create(Kind::Secret, "password", secret);
+    }
+    let secret = json!({"name": "password"});
+    let auth = json!({"enabled": true, "allowPlaintext": true, "rootCredentialsSecretRef": secret,
+        "users": [{"name": name, "passwordSecretRef": secret}]});
+    world.edit_spec("c", json!({"auth": auth}));
 }
 
 fn users(world: &World) -> Vec<String> {
@@ -26,7 +25,7 @@ fn users(world: &World) -> Vec<String> {
 }
 
 async fn until_reported(world: &World, reason: Reason) {
-    let said = |w: &World| w.status("c").and_then(|status| status.users).is_some_and(|c| c.reason == reason);
+    let said = |w: &World| w.status("c").unwrap().reason(conditions::USERS_READY) == Some(reason);
     world.until(reason.as_str(), secs(300), said).await;
 }
 
@@ -38,8 +37,10 @@ async fn users_cost_no_write_when_idle_or_after_a_restart_and_one_that_left_mean
     world.run_for(secs(60)).await;
     assert_eq!(users(&world), ["app"]);
     assert!(world.at(|s| s.auth.writes_need_lease));
-    let uid = world.key("c").uid;
-    let versions = |w: &World| w.at(|s| (s.auth.store.revision, s.truth.clusters[&uid].rv));
+    let versions = |w: &World| {
+        let cluster = w.get(Kind::Cluster, "c").unwrap();
+        (w.at(|s| s.auth.store.revision), cluster["metadata"]["resourceVersion"].clone())
+    };
     let before = versions(&world);
     world.kill_operator().await;
     world.start_operator().await;
@@ -57,7 +58,9 @@ async fn a_lost_member_is_replaced_while_users_cannot_be_changed() {
     let world = World::with_formed(3).await;
     set_users(&world, "first");
     world
-        .until("authentication", secs(60), |w| w.status("c").is_some_and(|status| status.auth_enabled))
+        .until("authentication", secs(60), |w| {
+            w.status("c").is_some_and(|status| *status.field("authEnabled") == true)
+        })
         .await;
     world.at(|s| s.auth.stuck = true);
     set_users(&world, "app");

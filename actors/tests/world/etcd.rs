@@ -18,7 +18,7 @@ use etcd_operator_core::{
 use raft::{Peer, Raft};
 
 /// The ID of the cluster that a member at this peer URL forms alone: always the same, as etcd's is.
-pub(crate) fn founded_at(url: &PeerUrl) -> ClusterId {
+fn founded_at(url: &PeerUrl) -> ClusterId {
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     ClusterId(url.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, mix))
 }

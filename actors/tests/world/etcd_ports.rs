@@ -446,7 +446,7 @@ impl Writes {
         }
         let at = state.journal.calls.len();
         state.journal.calls.push(call);
-        let name = state.truth.clusters.get(&cluster).map(|c| c.key.name.clone()).unwrap_or_default();
+        let name = state.cluster_name(process.instance);
         let fault = state.faults.by_rule(verb, &name, Some(&member));
         let misses_a_peer = state.faults.misses_a_peer == Some(process.member.to_string());
         let refusal = (misses_a_peer && matches!(change, Call::Add(_))).then_some(Refusal::UnhealthyCluster);
@@ -479,18 +479,16 @@ fn breaks_a_rule(calls: &[MembershipCall], new: &MembershipCall) -> Option<Strin
 /// etcd applies a change.
 fn land(shared: &Shared, instance: usize, change: &Call) -> Result<MemberId, Refusal> {
     let now = shared.now();
-    let state = &mut *shared.lock();
-    let member = member_of(change, state, instance);
-    let result = state.etcd.land(instance, change, now);
-    if result.is_ok() {
-        let of = state.etcd.instances[instance].of.clone();
-        let name = state.truth.clusters.get(&of).map(|c| c.key.name.clone()).unwrap_or_default();
-        state.log(now, &name, verb(change), &member);
+    let id = {
+        let state = &mut *shared.lock();
+        let member = member_of(change, state, instance);
+        let id = state.etcd.land(instance, change, now)?;
+        state.log(now, &state.cluster_name(instance), verb(change), &member);
         check_quorum(state, instance, change, now);
-        state.settle(now);
-    }
-    shared.news.notify_one();
-    result
+        id
+    };
+    shared.settle();
+    Ok(id)
 }
 
 /// No change of ours leaves fewer voters alive than the new quorum.

@@ -1,10 +1,11 @@
 //! Fault injection: which calls fail, and how. By rules that a test sets, and at random from the seed.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use etcd_operator_core::etcd::Refusal;
 use etcd_operator_kubernetes::client::error::ApiFailure;
 use rand::{Rng, rngs::StdRng};
+use serde_json::Value;
 
 /// What happens to a call instead of a plain success.
 #[derive(Debug, Clone)]
@@ -63,6 +64,16 @@ pub(crate) struct Faults {
     pub(crate) dead_nodes: Vec<String>,
     /// A member that counts a healthy peer as inactive, and so refuses every add.
     pub(crate) misses_a_peer: Option<String>,
+    /// The plural of the kind whose list the cache waits for.
+    pub(crate) unlisted: Option<&'static str>,
+    /// Changes each object in the lists of the cache, or hides it by returning false.
+    pub(crate) stale_lists: Option<fn(&mut Value) -> bool>,
+    /// Whether the adapter reports every cluster as unknown, as while it reads the cluster's Secrets.
+    pub(crate) clusters_unknown: bool,
+    /// The names of the Pods, PVCs and Services on which another controller keeps setting the label `team=red`.
+    pub(crate) rewritten: BTreeSet<String>,
+    /// Whether every restore fails.
+    pub(crate) snapshot_is_damaged: bool,
 }
 
 impl Faults {

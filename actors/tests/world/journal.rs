@@ -1,6 +1,6 @@
 //! The log of all changes in the fake world, in the order in which they took effect.
 
-use etcd_operator_core::{ids::Uid, status::Report, time::Time};
+use etcd_operator_core::{ids::Uid, time::Time};
 
 /// One write that took effect: on the API server, or on etcd's membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,8 +46,6 @@ pub(crate) struct Journal {
     pub(crate) looks: Vec<(Time, String)>,
     pub(crate) lists: Vec<(Time, String)>,
     pub(crate) told: Vec<String>,
-    /// The statuses of EtcdClusters that were written.
-    pub(crate) statuses: Vec<Report>,
     /// How many standing connections were opened.
     pub(crate) monitors: usize,
     /// How often an actor read the stores.

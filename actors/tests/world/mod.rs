@@ -1,57 +1,72 @@
-//! A fake world for the actors: a Kubernetes API with a cache that lags, kubelets, etcd processes, and calls that fail in
-//! every possible way. Time is paused and advances when all tasks wait. A seed makes each run repeatable.
+//! A world for the actors: the real Kubernetes adapter and cache on a fake API server, a fake kubelet and etcd, and calls that
+//! fail in every possible way. Time is paused and advances when all tasks wait. A seed makes each run repeatable.
 
+mod adapter;
+mod api_server;
+mod controllers;
 mod etcd;
 mod etcd_ports;
+#[path = "../../../src/kubernetes/fake_api.rs"]
+#[allow(dead_code, reason = "shared with the tests of the Kubernetes crate")]
+mod fake_api;
 mod faults;
-mod in_place;
 mod journal;
 mod kubelet;
 mod objects;
-mod reads;
 mod shared;
 mod users;
-mod writes;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
-
-use etcd_operator_actors::{
-    Clock, Context, Metrics, Operator, OperatorArgs, OperatorMsg, Queues, StartRateLimit, WakerSlot,
-    WorkQueue,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+    time::Duration,
 };
+
+use etcd_operator_actors::{Clock, Context, Metrics, Queues, Running, StartRateLimit, WorkSender};
+use etcd_operator_api::{labels, names};
 use etcd_operator_core::{
     etcd::MemberList,
     ids::{MemberName, Uid},
-    record::ClusterRecord,
-    status::Report,
     time::Time,
     topics::{
         creation_limit::{CREATION_TIMEOUT, MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE},
         rollout_limit::ROLLOUT_TIMEOUT,
     },
-    view::ClusterView,
 };
-use etcd_operator_kubernetes::ports::ClusterKey;
+use etcd_operator_kubernetes::{cache::Stores, ports::ClusterKey};
+use futures::FutureExt as _;
+use http::Method;
 use prometheus_client::{encoding::text::encode, registry::Registry};
-use ractor::{Actor, ActorRef};
+use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use self::{etcd_ports::FakeEtcd, objects::ClusterObj, shared::Shared, writes::FakeApi};
+use self::{
+    adapter::Adapter,
+    api_server::{ApiServer, plural_of},
+    controllers::{Controllers, is_set_aside},
+    etcd_ports::FakeEtcd,
+    kubelet::{Kubelet, PodState},
+    shared::{Shared, State},
+};
 pub(crate) use self::{
     faults::{Fault, Rule},
     journal::{Done, MembershipCall, Outcome},
-    kubelet::TOO_LITTLE_MEMORY,
-    objects::{Kind, Object, PdbObj},
-    shared::State,
+    kubelet::{TOO_LITTLE_MEMORY, fatal},
+    objects::{Fields, Kind, Status, items, text},
 };
 
-pub(crate) const NAMESPACE: &str = "ns";
+const NAMESPACE: &str = "ns";
 
 /// See the module.
 pub(crate) struct World {
     seed: u64,
     shared: Arc<Shared>,
-    operator: Option<(ActorRef<OperatorMsg>, JoinHandle<()>)>,
+    api: ApiServer,
+    kubelet: Kubelet,
+    /// The last cluster that was created with each name.
+    keys: Mutex<BTreeMap<String, ClusterKey>>,
+    /// The actors, and the task that passes watch events to them.
+    operator: Option<(Running, JoinHandle<()>)>,
     owned: Arc<dyn Fn(&ClusterKey) -> bool + Send + Sync>,
     registry: Registry,
     /// See [`Context::lost_node_after`]; for the operator that is started next.
@@ -61,7 +76,7 @@ pub(crate) struct World {
     pub(crate) max_creations: (usize, usize),
     /// The same for rollouts.
     pub(crate) max_rollouts: (usize, usize),
-    /// The metrics of the operator that is started next.
+    /// For the operator that is started next.
     pub(crate) per_cluster_metrics: bool,
 }
 
@@ -85,12 +100,18 @@ impl World {
     /// An empty world without an operator.
     pub(crate) fn new(seed: u64) -> Self {
         let shared = Shared::new(seed, Clock::seeded(secs(1_700_000_000), seed));
-        tokio::spawn(shared.clone().watch());
+        let api = ApiServer::new(shared.clone(), Box::new(|_, _, _| Ok(())));
+        api.storage().watch_delays.extend(Kind::OF_CLUSTER.map(|kind| (kind.plural(), millis(5))));
+        let kubelet = Kubelet::new(api.clone(), shared.clone());
+        tokio::spawn(Controllers::run(api.clone(), shared.clone(), kubelet.clone()));
         let (owned, registry) = (Arc::new(|_: &ClusterKey| true), Registry::default());
         let lost_node_after = None;
         World {
             seed,
             shared,
+            api,
+            kubelet,
+            keys: Mutex::default(),
             operator: None,
             owned,
             registry,
@@ -112,7 +133,15 @@ impl World {
 
     /// The same, with all members up and the status saying so.
     pub(crate) async fn with_formed(replicas: usize) -> Self {
-        let world = World::with_cluster(replicas).await;
+        World::with_formed_spec(replicas, json!({})).await
+    }
+
+    /// The same, with these fields in the spec from the start.
+    pub(crate) async fn with_formed_spec(replicas: usize, spec: Value) -> Self {
+        let mut world = World::new(1);
+        world.create_cluster("c", replicas);
+        world.edit_spec("c", spec);
+        world.start_operator().await;
         world.until_settled("c", replicas, secs(120)).await;
         // Every voter has been connected for the five seconds that etcd asks for.
         world.run_for(secs(6)).await;
@@ -123,11 +152,9 @@ impl World {
         self.shared.now()
     }
 
-    /// Reads or changes anything.
+    /// Reads or changes anything but the Kubernetes objects.
     pub(crate) fn at<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
-        let result = f(&mut self.shared.lock());
-        self.shared.news.notify_one();
-        result
+        f(&mut self.shared.lock())
     }
 
     /// Only clusters for which this holds belong to the operator that is started next.
@@ -136,18 +163,25 @@ impl World {
     }
 
     pub(crate) async fn start_operator(&mut self) {
-        let names = {
-            let shared = self.shared.clone();
-            Arc::new(move |cluster: &str| MemberName(format!("{cluster}-m{:05}", shared.lock().next())))
-        };
+        let shared = self.shared.clone();
+        // The names sort by age, because the first 20 characters of the alphabet for suffixes do.
+        let names = Arc::new(move |cluster: &str| {
+            let number = shared.lock().next();
+            let digits = [4, 3, 2, 1, 0].map(|place| (number / 20_u64.pow(place) % 20) as u8);
+            MemberName(format!("{cluster}-{}", names::suffix(digits)))
+        });
         self.registry = Registry::default();
         let lease = self.shared.clone();
         let metrics = Metrics::register(&mut self.registry, self.per_cluster_metrics);
-        let api = Arc::new(FakeApi(self.shared.clone()));
+        let (adapter, stores) = Adapter::start(&self.api, &self.shared);
+        if self.at(|s| s.faults.unlisted.is_none()) {
+            stores.ready().await;
+        }
+        let adapter = Arc::new(adapter);
         let context = Arc::new(Context {
             owns_for: Arc::new(move |d| lease.lock().leased_until.is_none_or(|end| lease.now() + d <= end)),
-            reads: api.clone(),
-            writes: api,
+            reads: adapter.clone(),
+            writes: adapter,
             etcd: Arc::new(FakeEtcd(self.shared.clone())),
             clock: self.shared.clock.clone(),
             metrics,
@@ -160,184 +194,169 @@ impl World {
             lost_node_after: self.lost_node_after,
             names,
         });
-        let (queue, slot) = (WorkQueue::default(), WakerSlot::default());
-        let args =
-            OperatorArgs { context, queue: queue.clone(), slot: slot.clone(), owns: self.owned.clone() };
-        self.operator = Some(Actor::spawn(None, Operator, args).await.unwrap());
-        self.shared.attach(queue, slot.get().unwrap());
-        self.touch_all();
+        let actors = Running::launch(context, self.owned.clone()).await.unwrap();
+        let dispatcher = tokio::spawn(dispatch_watch_events(stores, actors.sender(), self.shared.clone()));
+        self.operator = Some((actors, dispatcher));
     }
 
-    /// As the first list of every watch does.
+    /// As a watch event for each cluster does.
     pub(crate) fn touch_all(&self) {
-        let keys: BTreeSet<ClusterKey> = self.at(|s| {
-            let clusters = s.stores.objects.clusters.values().map(|c| c.key.clone());
-            clusters.chain(s.stores.objects.members.values().map(|m| m.key.cluster.clone())).collect()
-        });
-        for key in keys {
-            self.shared.touch(&key);
-        }
+        let clusters = Vec::from_iter(self.keys.lock().unwrap().keys().cloned());
+        clusters.iter().for_each(|cluster| self.touch(cluster));
     }
 
     pub(crate) fn touch(&self, cluster: &str) {
-        self.shared.touch(&self.key(cluster));
+        let ClusterKey { namespace, name, .. } = self.key(cluster);
+        if let Some((actors, _)) = &self.operator {
+            actors.sender().enqueue([(namespace, name)]);
+        }
     }
 
     /// The operator's process ends between two instructions.
     pub(crate) async fn kill_operator(&mut self) {
-        self.shared.detach();
-        if let Some((actor, handle)) = self.operator.take() {
-            actor.kill();
-            handle.await.unwrap();
+        if let Some((mut actors, dispatcher)) = self.operator.take() {
+            dispatcher.abort();
+            actors.kill();
+            actors.exited().await;
         }
     }
 
     /// The operator is asked to stop. Returns how long it took.
     pub(crate) async fn stop_operator(&mut self) -> Duration {
-        self.shared.detach();
         let before = tokio::time::Instant::now();
-        if let Some((actor, handle)) = self.operator.take() {
-            actor.stop(None);
-            handle.await.unwrap();
+        if let Some((actors, dispatcher)) = self.operator.take() {
+            dispatcher.abort();
+            assert!(actors.stop(secs(3_600)).await, "the operator does not stop");
         }
         before.elapsed()
     }
 
-    pub(crate) fn operator_lives(&self) -> bool {
-        self.operator.as_ref().is_some_and(|(_, handle)| !handle.is_finished())
+    pub(crate) fn operator_lives(&mut self) -> bool {
+        self.operator.as_mut().is_some_and(|(actors, _)| actors.exited().now_or_never().is_none())
     }
 
-    /// What an operator of another version, or a person, made before this one came.
+    /// The path of a cluster's object, or of another object in the default namespace.
+    fn path(&self, kind: Kind, name: &str) -> String {
+        let keys = self.keys.lock().unwrap();
+        let key = keys.get(name).or_else(|| keys.get(name.rsplit_once('-')?.0));
+        kind.path(key.map_or(NAMESPACE, |key| &key.namespace), name)
+    }
+
+    pub(crate) fn get(&self, kind: Kind, name: &str) -> Option<Arc<Value>> {
+        self.api.get(&self.path(kind, name))
+    }
+
+    /// The objects of a kind in all namespaces.
+    pub(crate) fn all(&self, kind: Kind) -> Vec<Arc<Value>> {
+        let objects = &self.api.storage().objects;
+        let of_kind = objects.iter().filter(|(path, _)| plural_of(path) == kind.plural());
+        of_kind.map(|(_, object)| object.clone()).collect()
+    }
+
+    /// Creates an object in the default namespace.
+    pub(crate) fn create(&self, kind: Kind, name: &str, object: Value) {
+        self.create_in(NAMESPACE, kind, name, object);
+    }
+
+    fn create_in(&self, namespace: &str, kind: Kind, name: &str, mut object: Value) {
+        let (version, kind_name, _) = kind.names();
+        (object["apiVersion"], object["kind"]) = (json!(version), json!(kind_name));
+        object["metadata"]["name"] = json!(name);
+        self.api.write(Method::POST, &kind.collection(namespace), object).unwrap();
+    }
+
+    /// Applies a merge patch.
+    pub(crate) fn patch(&self, kind: Kind, name: &str, patch: Value) {
+        self.api.write(Method::PATCH, &self.path(kind, name), patch).unwrap();
+    }
+
+    pub(crate) fn delete(&self, kind: Kind, name: &str) {
+        self.api.write(Method::DELETE, &self.path(kind, name), json!({})).unwrap();
+    }
+
+    /// How long the watch events of this kind take from now on.
+    pub(crate) fn delay_watch(&self, kind: Kind, delay: Duration) {
+        self.api.storage().watch_delays.insert(kind.plural(), delay);
+    }
+
+    /// The cache of the operator that is started next gets no list of this kind, until this is called with `None`.
+    pub(crate) fn withhold_list(&self, kind: Option<Kind>) {
+        self.at(|s| s.faults.unlisted = kind.map(Kind::plural));
+    }
+
     pub(crate) fn create_cluster(&self, name: &str, replicas: usize) {
         self.create_cluster_in(NAMESPACE, name, replicas);
     }
 
     /// The name must be unique across namespaces.
     pub(crate) fn create_cluster_in(&self, namespace: &str, name: &str, replicas: usize) {
-        let now = self.now();
-        self.at(|s| {
-            let uid = s.uid(name);
-            let key = ClusterKey { namespace: namespace.into(), name: name.to_owned(), uid: uid.clone() };
-            let view = ClusterView {
-                name: name.to_owned(),
-                uid: uid.clone(),
-                generation: 1,
-                deleting: false,
-                paused: false,
-                adopt_only: false,
-                refused: vec![],
-                replicas,
-                blueprint: etcd_operator_core::spec::Blueprint {
-                    quota: etcd_operator_core::disk::DEFAULT_QUOTA,
-                    ..Default::default()
-                },
-                has_quota: false,
-                evacuate_after: None,
-                pending_timeout: Duration::from_secs(900),
-                auto_leader_transfer: true,
-                min_ready: secs(10),
-                restores: false,
-                is_rolling_update: true,
-                recover_from: None,
-                recover_from_made: None,
-                created: Default::default(),
-                was_scaled_to_zero: false,
-                in_place: None,
-                restart: None,
-                mtls_acknowledgement: None,
-                pre_upgrade_snapshot: None,
-                allowed_downgrade: None,
-                warnings: vec![],
-                unretained: None,
-                failing_backups: None,
-                has_retention: false,
-                clients: Vec::new(),
-                client_service_differs: false,
-                client_service_waits: false,
-                client_service_excludes: None,
-                client_service_keeps_selector: false,
-                jwt: None,
-                from_snapshot: false,
-                tls: Default::default(),
-                root: None,
-                users: None,
-                progress_deadline_seconds: 600,
-                recorded: ClusterRecord::default(),
-            };
-            let rv = s.next();
-            s.put(now, Object::Cluster(uid, Some(ClusterObj { key, rv, view, status: None })));
-        });
+        // The volumes have room for etcd's default quota.
+        let spec = json!({"version": "3.6.16", "replicas": replicas, "storage": {"size": "10Gi"}});
+        self.create_in(namespace, Kind::Cluster, name, json!({"spec": spec}));
+        let uid = self.api.get(&Kind::Cluster.path(namespace, name)).unwrap().uid();
+        self.at(|s| s.cluster_names.insert(uid.clone(), name.to_owned()));
+        let key = ClusterKey { namespace: namespace.to_owned(), name: name.to_owned(), uid };
+        self.keys.lock().unwrap().insert(name.to_owned(), key);
     }
 
     pub(crate) fn key(&self, cluster: &str) -> ClusterKey {
-        self.at(|s| {
-            let live = s.truth.clusters.values().map(|c| &c.key);
-            let mut owners = live.chain(s.truth.members.values().map(|m| &m.key.cluster));
-            owners.find(|k| k.name == cluster).cloned()
-        })
-        .unwrap_or_else(|| panic!("there is no cluster {cluster}"))
+        self.keys.lock().unwrap()[cluster].clone()
     }
 
-    /// A user edits the EtcdCluster.
-    pub(crate) fn edit_cluster(&self, name: &str, change: impl FnOnce(&mut ClusterView)) {
-        let (now, uid) = (self.now(), self.key(name).uid);
-        self.at(|s| {
-            let mut cluster = s.truth.clusters.get(&uid).cloned().unwrap();
-            change(&mut cluster.view);
-            cluster.rv = s.next();
-            s.put(now, Object::Cluster(uid, Some(cluster)));
-            s.settle(now);
-        });
+    /// Applies a merge patch to the spec of the EtcdCluster.
+    pub(crate) fn edit_spec(&self, cluster: &str, patch: Value) {
+        self.patch(Kind::Cluster, cluster, json!({"spec": patch}));
     }
 
-    pub(crate) fn scale(&self, name: &str, replicas: usize) {
-        self.edit_cluster(name, |c| c.replicas = replicas);
+    pub(crate) fn annotate(&self, cluster: &str, key: &str, value: &str) {
+        self.patch(Kind::Cluster, cluster, json!({"metadata": {"annotations": {key: value}}}));
     }
 
-    /// Somebody deletes the EtcdCluster with `--cascade=orphan`, and the Services that it leaves.
+    pub(crate) fn scale(&self, cluster: &str, replicas: usize) {
+        self.edit_spec(cluster, json!({"replicas": replicas}));
+    }
+
+    pub(crate) fn pause(&self, cluster: &str, is_paused: bool) {
+        self.annotate(cluster, labels::RECONCILE_PAUSED, &is_paused.to_string());
+    }
+
+    /// An edit that restarts every member.
+    pub(crate) fn limit_memory(&self, cluster: &str, limit: &str) {
+        self.edit_spec(cluster, json!({"resources": {"limits": {"memory": limit}}}));
+    }
+
+    /// Deletes the EtcdCluster with `--cascade=orphan`, and the Services and the PDB that it leaves.
     pub(crate) fn orphan(&self, cluster: &str) {
-        let (now, key) = (self.now(), self.key(cluster));
-        let nobody: Uid = format!("{}/{}", key.namespace, key.name).into();
-        self.at(|s| {
-            let members: Vec<Uid> = s.truth.members_of(&key.uid).map(|m| m.key.uid.clone()).collect();
-            for uid in members {
-                s.edit_member(now, &uid, |m| m.key.cluster.uid = nobody.clone());
-            }
-            s.put(now, Object::Cluster(key.uid.clone(), None));
-            s.settle(now);
-        });
+        for member in self.members(cluster) {
+            self.patch(Kind::Member, &member, json!({"metadata": {"ownerReferences": null}}));
+        }
+        self.delete(Kind::Cluster, cluster);
     }
 
-    /// Somebody deletes an EtcdMember.
     pub(crate) fn delete_member(&self, member: &str) {
-        let now = self.now();
-        self.at(|s| {
-            let uid = s.truth.members.values().find(|m| m.view.name.0 == member).map(|m| m.key.uid.clone());
-            s.edit_member(now, &uid.unwrap(), |m| {
-                m.view.deleting.get_or_insert(now);
-            });
-        });
+        self.delete(Kind::Member, member);
     }
 
-    /// Somebody deletes the member's Pod, if there is one.
+    /// Deletes the member's Pod, if there is one.
     pub(crate) fn delete_pod(&self, member: &str) {
-        let now = self.now();
-        self.at(|s| s.edit_pod(now, member, |p| p.view.deleting = true));
-        tokio::spawn(kubelet::follow_up(self.shared.clone()));
+        if self.get(Kind::Pod, member).is_some_and(|pod| !pod.is_deleting()) {
+            self.delete(Kind::Pod, member);
+        }
+    }
+
+    /// Changes what the kubelet reports of the member's Pod.
+    pub(crate) fn edit_pod_state(&self, member: &str, change: impl FnOnce(&mut PodState)) {
+        self.kubelet.edit(&self.get(Kind::Pod, member).unwrap().uid(), change);
     }
 
     /// A member's Pod is gone, and an empty volume stands where its own was.
     pub(crate) fn replace_volume(&self, member: &str) {
-        let now = self.now();
-        self.at(|s| {
-            let pod = s.truth.pods.get(member).cloned().unwrap();
-            let mut pvc = s.truth.pvcs.get(member).cloned().unwrap();
-            pvc.view.uid = s.uid("another");
-            s.put(now, Object::Pvc(member.to_owned(), Some(pvc)));
-            s.etcd.processes.retain(|_, p| p.pod != pod.view.uid);
-            s.put(now, Object::Pod(member.to_owned(), None));
-            s.settle(now);
-        });
+        let (name, pod) = (names::pvc(member), self.get(Kind::Pod, member).unwrap());
+        let pvc = self.get(Kind::Pvc, &name).unwrap();
+        self.patch(Kind::Pvc, &name, json!({"metadata": {"finalizers": []}}));
+        self.delete(Kind::Pvc, &name);
+        self.create(Kind::Pvc, &name, Value::clone(&pvc));
+        self.kubelet.remove(&pod.uid());
     }
 
     /// No node takes this cluster's new Pods.
@@ -349,7 +368,9 @@ impl World {
     /// A member's process ends and does not come back before [`World::release`].
     pub(crate) fn hold(&self, member: &str) {
         self.at(|s| s.held.insert(member.to_owned()));
-        kubelet::crash(&self.shared, member);
+        if let Some(pod) = self.get(Kind::Pod, member) {
+            self.kubelet.crash(&pod.uid());
+        }
     }
 
     pub(crate) fn release(&self, member: &str) {
@@ -358,15 +379,15 @@ impl World {
 
     /// A cluster's etcd answers nobody any more, or answers again.
     pub(crate) fn mute(&self, cluster: &str, mute: bool) {
-        let (now, uid) = (self.now(), self.key(cluster).uid);
-        self.at(|s| {
-            if mute {
-                s.mute.insert(uid);
-            } else {
-                s.mute.remove(&uid);
-            }
-            s.settle(now);
-        });
+        let uid = self.key(cluster).uid;
+        self.at(|s| if mute { s.mute.insert(uid) } else { s.mute.remove(&uid) });
+        self.shared.settle();
+    }
+
+    /// The member's node goes down. Its Pod keeps its last status.
+    pub(crate) fn lose_node(&self, member: &str) {
+        self.at(|s| s.faults.dead_nodes.push(member.to_owned()));
+        self.shared.settle();
     }
 
     /// The operator alone does not reach a cluster's Pods any more, or reaches them again.
@@ -413,15 +434,25 @@ impl World {
 
     /// The names of a cluster's EtcdMembers, sorted.
     pub(crate) fn members(&self, cluster: &str) -> Vec<String> {
-        let uid = self.key(cluster).uid;
-        self.at(|s| s.truth.members_of(&uid).map(|m| m.view.name.0.clone()).collect())
+        self.member_objects(cluster).iter().map(|member| member.name().to_owned()).collect()
+    }
+
+    fn member_objects(&self, cluster: &str) -> Vec<Arc<Value>> {
+        let key = self.key(cluster);
+        let (prefix, objects) = (Kind::Member.path(&key.namespace, cluster), &self.api.storage().objects);
+        let named = objects.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
+        named
+            .map(|(_, member)| member.clone())
+            .filter(|member| member.owner().as_ref() == Some(&key.uid))
+            .collect()
     }
 
     /// etcd's own list for a cluster that has formed.
     pub(crate) fn list(&self, cluster: &str) -> Option<MemberList> {
-        let uid = self.key(cluster).uid;
+        let cluster = self.get(Kind::Cluster, cluster)?;
+        let uid = cluster.uid();
         self.at(|s| {
-            let n = s.etcd.instances.iter().enumerate().position(|(n, i)| i.of == uid && !s.is_aside(n))?;
+            let n = s.etcd.instances.iter().position(|i| i.of == uid && !is_set_aside(&cluster, i))?;
             Some(s.etcd.list(n))
         })
     }
@@ -441,9 +472,13 @@ impl World {
         leader.and_then(|id| list.by_id(id)).map(|m| m.name.clone()).unwrap()
     }
 
-    pub(crate) fn status(&self, cluster: &str) -> Option<Report> {
-        let uid = self.key(cluster).uid;
-        self.at(|s| s.truth.clusters.get(&uid).and_then(|c| c.status.clone()))
+    pub(crate) fn status(&self, cluster: &str) -> Option<Status> {
+        Status::of(self.get(Kind::Cluster, cluster)?)
+    }
+
+    /// Of the cluster's PDB. None if there is no PDB.
+    pub(crate) fn min_available(&self, cluster: &str) -> Option<usize> {
+        Some(self.get(Kind::Budget, cluster)?["spec"]["minAvailable"].as_u64()? as usize)
     }
 
     /// The name of Available's reason, empty before the first status.
@@ -497,19 +532,18 @@ impl World {
 
     pub(crate) fn is_settled(&self, cluster: &str, replicas: usize) -> bool {
         let standing = Standing { voters: replicas, learners: 0, serving: replicas };
-        let said = self.status(cluster);
-        let reconciled = said.as_ref().is_some_and(|s| {
+        let reconciled = self.status(cluster).is_some_and(|s| {
             s.progressing.reason.as_str() == "Reconciled"
                 && s.available.reason.as_str() == "QuorumHealthy"
-                && s.ready_members == Some(replicas)
+                && *s.field("readyMembers") == replicas
         });
+        if !reconciled {
+            return false;
+        }
         let members = self.members(cluster);
-        let uid = self.key(cluster).uid;
-        let leaving = self.at(|s| s.truth.members_of(&uid).any(|m| !m.view.stays()));
-        !leaving
+        self.member_objects(cluster).iter().all(|member| !member.is_deleting())
             && self.standing(cluster) == standing
             && members.len() == replicas
-            && reconciled
             && self.list(cluster).is_some_and(|list| list.members.iter().all(|m| members.contains(&m.name)))
     }
 
@@ -520,23 +554,13 @@ impl World {
     }
 
     fn describe(&self) -> String {
+        let mut text = format!("now {}\n", self.now().0);
+        for object in [Kind::Cluster, Kind::Member, Kind::Pod, Kind::Pvc].map(|kind| self.all(kind)).concat()
+        {
+            let deleting = if object.is_deleting() { " (deleting)" } else { "" };
+            text += &format!("{} {}{deleting}: {}\n", object["kind"], object.name(), object["status"]);
+        }
         self.at(|s| {
-            let mut text = format!("now {}\n", self.shared.now().0);
-            for c in s.truth.clusters.values() {
-                text += &format!("{} {:?}\n  {:?}\n", c.key.name, c.view.recorded, c.status);
-            }
-            for m in s.truth.members.values() {
-                let name = m.view.name.as_str();
-                text += &format!(
-                    "{name} deleting {:?} joined {:?} {:?} {:?}\n  {:?}\n  {:?}\n",
-                    m.view.deleting,
-                    m.view.initial_cluster,
-                    m.view.recorded,
-                    m.trouble,
-                    s.truth.pods.get(name).map(|p| &p.view),
-                    s.truth.pvcs.get(name).map(|p| &p.view),
-                );
-            }
             for i in &s.etcd.instances {
                 text += &format!("etcd {} leader {:?} {:#?}\n", i.cluster_id, i.leader, i.members);
             }
@@ -565,11 +589,25 @@ impl World {
     }
 }
 
+/// Wakes the actors as the binary's manager does, but in a fixed order, and loses some events if the faults say so.
+async fn dispatch_watch_events(stores: Stores, actors: WorkSender, shared: Arc<Shared>) {
+    loop {
+        let mut events = BTreeSet::from_iter(stores.queue().next().await);
+        let State { faults, rng, .. } = &mut *shared.lock();
+        events.retain(|_| !faults.is_unheard(rng));
+        let clusters = Vec::from_iter(events.into_iter().filter_map(|it| Some((it.namespace, it.cluster?))));
+        if !clusters.is_empty() {
+            actors.enqueue(clusters);
+        }
+    }
+}
+
 /// In a test with many worlds, the operators of the earlier ones would keep running.
 impl Drop for World {
     fn drop(&mut self) {
-        if let Some((actor, _)) = self.operator.take() {
-            actor.kill();
+        if let Some((actors, dispatcher)) = self.operator.take() {
+            dispatcher.abort();
+            actors.kill();
         }
     }
 }

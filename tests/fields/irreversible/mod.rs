@@ -256,7 +256,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn all(&self, kind: &str) -> Vec<(String, Arc<Value>)> {
-        let objects = &self.world.api.state().objects;
+        let objects = self.world.api.objects();
         let all = objects.iter().filter(|(_, object)| object["kind"] == kind);
         all.map(|(path, object)| (path.clone(), object.clone())).collect()
     }
@@ -270,7 +270,7 @@ impl Run<'_> {
     fn require(&self, holds: bool, otherwise: &str) {
         if !holds {
             let lines = self.timeline.iter().map(|(at, line)| format!("{:>6} {line}\n", at.as_secs()));
-            let objects = Vec::from_iter(self.world.api.state().objects.iter().map(|(path, object)| {
+            let objects = Vec::from_iter(self.world.api.objects().iter().map(|(path, object)| {
                 let deleted = object["metadata"].get("deletionTimestamp").map_or("", |_| " (deleted)");
                 format!("{}{deleted}", path.split_once(NAMESPACE).unwrap().1)
             }));
@@ -279,7 +279,7 @@ impl Run<'_> {
     }
 
     fn observe(&mut self) {
-        let cluster = self.world.api.state().objects.get(&path("etcdclusters", NAME)).cloned();
+        let cluster = self.world.api.objects().get(&path("etcdclusters", NAME)).cloned();
         if let Some(cluster) = cluster.filter(|cluster| !Arc::ptr_eq(cluster, &self.cluster)) {
             let shown = list(&cluster["status"]["conditions"])
                 .filter(|it| ["Available", "Progressing", "Degraded"].contains(&text(&it["type"])))
@@ -458,7 +458,7 @@ impl Run<'_> {
             }
         }
         for name in ["a", "b"] {
-            if !world.api.state().objects.contains_key(&path("secrets", name)) {
+            if !world.api.objects().contains_key(&path("secrets", name)) {
                 create_secret(&world.api, name, json!({})).await;
             }
         }
@@ -489,7 +489,7 @@ impl Run<'_> {
         self.oracle.deleted.insert(text(&meta["uid"]).to_owned());
         self.write(Method::DELETE, &path, json!({})).await;
         let is_gone = |run: &Self| {
-            run.world.api.state().objects.get(&path).is_none_or(|now| now["metadata"]["uid"] != meta["uid"])
+            run.world.api.objects().get(&path).is_none_or(|now| now["metadata"]["uid"] != meta["uid"])
         };
         if kind == "EtcdCluster" {
             self.until(MINUTE, |run| is_gone(run) && run.all("EtcdMember").is_empty()).await;

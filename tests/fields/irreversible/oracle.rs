@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{NEXT_MINOR, PROMPT, USER};
 use crate::fields::{
-    actors_world::etcd::Etcd,
+    actors_world::{api_server::Objects, etcd::Etcd},
     api::{Deed, State},
     platform::text,
     world::World,
@@ -57,15 +57,16 @@ pub(super) struct Oracle {
     deeds: usize,
 }
 
-fn of_kind<'a>(api: &'a State, kind: &'a str) -> impl Iterator<Item = &'a Value> {
-    api.objects.values().map(|object| &**object).filter(move |object| object["kind"] == kind)
+fn of_kind<'a>(objects: &'a Objects, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+    objects.values().map(|object| &**object).filter(move |object| object["kind"] == kind)
 }
 
 impl Oracle {
     /// To be called after each change.
     pub(super) fn observe(&mut self, world: &World) {
         let (now, api, shared) = (world.shared.now(), world.api.state(), world.shared.lock());
-        let cluster = of_kind(&api, "EtcdCluster").next().unwrap_or(&Value::Null);
+        let objects = world.api.objects();
+        let cluster = of_kind(&objects, "EtcdCluster").next().unwrap_or(&Value::Null);
         if cluster["status"]["recovery"]["phase"] == "Rewriting" {
             self.rewriting_since.get_or_insert(now);
         }
@@ -73,7 +74,7 @@ impl Oracle {
             self.judge_deed(*at, deed);
         }
         let etcd = &shared.etcd;
-        self.judge_data(&api, etcd, now);
+        self.judge_data(&api, &objects, etcd, now);
 
         let serving = etcd.processes.values().filter(|process| etcd.serves(process)).count();
         let voters = etcd.instances[self.data].members.iter().filter(|member| !member.is_learner).count();
@@ -81,8 +82,8 @@ impl Oracle {
         self.quorum.update(serving > 0, now);
         self.all_voters.update(serving == voters, now);
         self.wanted_voters.update(serving as u64 >= wanted, now);
-        self.judge_volumes(&api, etcd, now);
-        self.judge_upgrade(&api, etcd, now);
+        self.judge_volumes(&objects, etcd, now);
+        self.judge_upgrade(&api, &objects, etcd, now);
         if shared.auth.first_users.as_ref().is_some_and(|users| !users.iter().any(|user| user == USER)) {
             self.faults.push("authentication was turned on without the user of the spec".to_owned());
         }
@@ -114,7 +115,7 @@ impl Oracle {
         }
     }
 
-    fn judge_data(&mut self, api: &State, etcd: &Etcd, now: Time) {
+    fn judge_data(&mut self, api: &State, objects: &Objects, etcd: &Etcd, now: Time) {
         let serving = etcd.processes.values().filter(|process| etcd.serves(process));
         let instances = BTreeSet::from_iter(serving.clone().map(|process| process.instance));
         if instances.len() > 1 {
@@ -133,16 +134,16 @@ impl Oracle {
             }
             (self.data, self.wanted_voters) = (instance, Last::default());
         }
-        for pod in
-            of_kind(api, "Pod").filter(|pod| pod["metadata"]["labels"][labels::ROLE] == labels::ROLE_VOTER)
+        for pod in of_kind(objects, "Pod")
+            .filter(|pod| pod["metadata"]["labels"][labels::ROLE] == labels::ROLE_VOTER)
         {
             let own = serving.clone().filter(|process| pod["metadata"]["uid"] == process.pod.as_str());
             self.in_use.extend(own.map(|process| process.instance));
         }
     }
 
-    fn judge_volumes(&mut self, api: &State, etcd: &Etcd, now: Time) {
-        for meta in of_kind(api, "PersistentVolumeClaim").map(|pvc| &pvc["metadata"]) {
+    fn judge_volumes(&mut self, objects: &Objects, etcd: &Etcd, now: Time) {
+        for meta in of_kind(objects, "PersistentVolumeClaim").map(|pvc| &pvc["metadata"]) {
             if meta["deletionTimestamp"].is_null() || !self.deleted.insert(text(&meta["uid"]).to_owned()) {
                 continue;
             }
@@ -157,8 +158,9 @@ impl Oracle {
     }
 
     /// An upgrade begins when the first EtcdMember gets the version. One that was rolled back before etcd ran begins again.
-    fn judge_upgrade(&mut self, api: &State, etcd: &Etcd, now: Time) {
-        let has_version = of_kind(api, "EtcdMember").any(|member| member["spec"]["version"] == NEXT_MINOR);
+    fn judge_upgrade(&mut self, api: &State, objects: &Objects, etcd: &Etcd, now: Time) {
+        let has_version =
+            of_kind(objects, "EtcdMember").any(|member| member["spec"]["version"] == NEXT_MINOR);
         let runs = etcd.processes.values().any(|process| process.version.to_string() == NEXT_MINOR);
         if !std::mem::replace(&mut self.is_upgrading, has_version || runs) && self.is_upgrading {
             if now.since(self.all_voters.at) > RECENT {
