@@ -2514,19 +2514,6 @@ spec:
                       - to
                       type: object
                     type: array
-                  failingMembers:
-                    description: 'Deprecated: no longer written.'
-                    items:
-                      type: string
-                    type: array
-                  lostQuorum:
-                    description: 'Deprecated: no longer written.'
-                    type: boolean
-                  notStartingMembers:
-                    description: 'Deprecated: no longer written.'
-                    items:
-                      type: string
-                    type: array
                   retry:
                     description: |-
                       When the spec is tried again. The interval doubles with each attempt. Absent beside a rollback that an earlier release
@@ -2558,9 +2545,6 @@ spec:
                         type: integer
                       keepsMetadata:
                         description: Whether members that go back keep the spec's additionalMetadata, because a Pod without it was refused.
-                        type: boolean
-                      mayCure:
-                        description: 'Deprecated: no longer written.'
                         type: boolean
                       member:
                         description: The member on which the spec failed.
