@@ -106,3 +106,20 @@ async fn last_page(folder: &dyn Folder, chain: &str, mut low: u64) -> Result<Vec
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{catalog::chains, location, settings::Settings};
+
+    #[tokio::test]
+    async fn the_stored_marker_of_format_1_is_found() {
+        let mut settings = Settings::default();
+        let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/stored/e0040595/backups");
+        settings.set("PVC_MOUNT_PATH", sample);
+        let folder = location::folder(&settings).await.unwrap();
+        let chain = chains::names(&*folder).await.unwrap().remove(0);
+        let found = folder.page(&markers(&chain), 0).await.unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|(inverse, _)| HIGHEST - inverse)), [1_000]);
+    }
+}

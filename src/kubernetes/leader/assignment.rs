@@ -134,3 +134,28 @@ impl Assigner {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_replica_joins_the_stored_table_and_takes_no_shard_of_another() {
+        let list = include_str!("../../../tests/fixtures/stored/809b855/shards.yaml");
+        let mut list: serde_json::Value = serde_yaml_ng::from_str(list).unwrap();
+        let mut lease: Lease = serde_json::from_value(list["items"][0].take()).unwrap();
+        let settings = LeaseSettings {
+            identity: "new".into(),
+            shards: Shards::new(4.try_into().unwrap()),
+            watches: vec!["tenant".into()],
+            ..LeaseSettings::default()
+        };
+        let mut assigner = Assigner::new(&settings).unwrap();
+        assert_eq!(Some(assigner.holder()), lease.spec.as_ref().unwrap().holder_identity.as_deref());
+
+        assigner.plan(ShardTable::of(&lease).unwrap(), &mut lease);
+        let rows = ShardTable::of(&lease).unwrap().0.into_values();
+        let shards: Vec<Vec<u32>> = rows.map(|row| row.shards.into_iter().collect()).collect();
+        assert_eq!(shards, [vec![0, 1], vec![2, 3], vec![]]);
+    }
+}

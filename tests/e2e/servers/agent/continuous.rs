@@ -6,7 +6,7 @@ mod damage;
 mod interruptions;
 mod load;
 mod random;
-mod samples;
+mod stored;
 mod targets;
 
 use std::{

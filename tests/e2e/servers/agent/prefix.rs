@@ -360,3 +360,18 @@ async fn a_scan_has_every_key_of_one_revision_in_bounded_pages_or_fails_after_a_
     let Err(failure) = keys.page(&mut late).await else { panic!("it went on at another revision") };
     assert!(failure.to_string().contains("compacted"), "{failure}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stored_file_of_format_1_is_restored() {
+    let mut etcd = Shared::start("3.6", &[]).await;
+    let sample =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/stored/809b855/backups/prefix.db");
+    fs::copy(sample, etcd.folder.0.join("one.db")).unwrap();
+    etcd.restore("r", "/a/", &[]).unwrap();
+    assert_eq!(
+        etcd.under("/a/").await,
+        BTreeMap::from([("1", "one"), ("2", "two")].map(|(k, v)| (k.into(), v.into())))
+    );
+    let lease = etcd.pair("/a/2").await.lease();
+    assert_eq!(etcd.client.lease_time_to_live(lease, None).await.unwrap().granted_ttl(), 1_234);
+}

@@ -7,8 +7,10 @@ mod go_takeover;
 mod looks_settled;
 mod outdated;
 mod restore_in_place;
+mod stored;
 mod subscribe;
 mod uncached;
+mod world;
 
 use super::*;
 
