@@ -184,7 +184,10 @@ fn every_layer_uses_only_the_layers_below_it() {
             let Some(dep) = dep.strip_prefix("etcd-operator-") else { continue };
             let test_only = ["test-support", "workspace-hack"].contains(&dep)
                 && !metadata.tree(short).contains(&*format!("etcd-operator-{dep}"));
-            if !allowed.contains(&dep) && !test_only && dep != short {
+            // The actors' tests make the objects that the adapter reads.
+            let is_for_objects = (short.as_str(), dep) == ("actors", "api")
+                && !metadata.direct(short, false).contains("etcd-operator-api");
+            if !allowed.contains(&dep) && !test_only && !is_for_objects && dep != short {
                 wrong.push(format!("{short:?} uses {dep}"));
             }
         }

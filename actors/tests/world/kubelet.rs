@@ -85,6 +85,12 @@ pub(super) struct Kubelet {
     pods: Arc<Mutex<BTreeMap<Uid, PodState>>>,
 }
 
+struct MemberObjects {
+    pod: Arc<Value>,
+    member: Arc<Value>,
+    pvc: Option<Arc<Value>>,
+}
+
 impl Kubelet {
     pub(super) fn new(api: ApiServer, world: Arc<Shared>) -> Self {
         Self { api, world, pods: Arc::default() }
@@ -162,18 +168,18 @@ impl Kubelet {
         }
     }
 
-    /// The Pod, its EtcdMember and its PVC. None if the Pod or the EtcdMember is gone, or the Pod is being deleted.
-    fn objects(&self, uid: &Uid) -> Option<(Arc<Value>, Arc<Value>, Option<Arc<Value>>)> {
+    /// None if the Pod or the EtcdMember is gone, or the Pod is being deleted.
+    fn objects(&self, uid: &Uid) -> Option<MemberObjects> {
         let pod = self.api.get(&self.pods.lock().unwrap().get(uid)?.path).filter(|pod| !pod.is_deleting())?;
         let member = self.api.get(&Kind::Member.path(pod.namespace(), pod.name()))?;
         let pvc = self.api.get(&Kind::Pvc.path(pod.namespace(), &names::pvc(pod.name())));
-        Some((pod, member, pvc))
+        Some(MemberObjects { pod, member, pvc })
     }
 
     async fn schedule(self, uid: Uid) {
         for attempt in 0.. {
             sleep(if attempt == 0 { SCHEDULE } else { RETRY }).await;
-            let Some((_, member, pvc)) = self.objects(&uid) else { return };
+            let Some(MemberObjects { member, pvc, .. }) = self.objects(&uid) else { return };
             let is_unbound = pvc.is_some_and(|pvc| pvc["status"]["phase"] != "Bound");
             let is_full = member.owner().is_some_and(|cluster| self.world.lock().roomless.contains(&cluster));
             if !is_unbound && !is_full {
@@ -197,7 +203,7 @@ impl Kubelet {
 
     /// Returns the delay before the next attempt. None if no other attempt is needed.
     fn try_start(&self, uid: &Uid) -> Option<Duration> {
-        let (pod, member, pvc) = self.objects(uid)?;
+        let MemberObjects { pod, member, pvc } = self.objects(uid)?;
         let ip = self.pods.lock().unwrap()[uid].ip?;
         let Some(pvc) = pvc else { return Some(CRASH_BACK_OFF) };
         if pod["spec"]["containers"][0]["name"] == names::RESTORE_CONTAINER {

@@ -15,6 +15,7 @@ use etcd_operator_core::{
     cluster::decide,
     etcd::{ListedMember, MemberList, MemberStatus, Probe},
     guard::GuardReport,
+    login::Login,
     member,
     memory::ClusterMemory,
     observed::ObservedMember,
@@ -116,11 +117,15 @@ impl World {
         Arc::unwrap_or_clone(self.runtime.block_on(async { self.read(&over(&self.api).await.0).await }))
     }
 
-    /// Probes each member that has a member ID: it is a voter that serves.
+    /// Probes each member that has a member ID: it is a voter that serves, and accepts the stored password of root.
     pub(super) fn observe(&mut self) {
         let mut observed = self.view();
         observed.members.retain(|m| m.member.recorded.member_id.is_some());
-        let cluster_id = observed.cluster.present().unwrap().recorded.cluster_id.unwrap();
+        let cluster = observed.cluster.present().unwrap();
+        let cluster_id = cluster.recorded.cluster_id.unwrap();
+        if let Some(password) = cluster.root.as_ref().and_then(|root| root.kept.password) {
+            self.memory.logged_in(Login::Accepted(password));
+        }
         let id = |m: &ObservedMember| m.member.recorded.member_id.unwrap();
         let listed = |m: &ObservedMember| ListedMember {
             id: id(m),
