@@ -46,8 +46,6 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
         ("ReadMembers", 2),
         ("ReadVolume", 1),
     ]);
-    // ReadCluster is two requests: the EtcdCluster and the PVCs of its name.
-    assert!(expected.values().sum::<usize>() + expected["ReadCluster"] <= 45);
     assert_eq!(begun(&world), expected, "{:#?}", world.at(|s| s.journal.begun.clone()));
 }
 

@@ -348,7 +348,7 @@ mod slow {
         }
     }
 
-    // Where the liveness probe ends etcd before it is done, each try costs the reads of a cluster with one voter.
+    // Each attempt costs the reads of a cluster with one voter.
     #[tokio::test(start_paused = true)]
     async fn a_defragmentation_that_fails_under_the_alarm_is_reported_and_tried_ever_more_rarely() {
         let world = with_quota(1).await;

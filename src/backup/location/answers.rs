@@ -12,8 +12,9 @@ use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, Htt
 /// The least and the most seconds before a throttled request is repeated. object_store alone gives up within about three.
 const THROTTLED: (u64, u64) = (3, 20);
 
-/// A request extension that receives the status of the last response. object_store's errors keep most statuses in a private type.
-#[derive(Clone, Default)]
+/// The status of the last response to a client, or as a request extension to one request. object_store's errors keep most statuses
+/// in a private type.
+#[derive(Clone, Debug, Default)]
 pub(super) struct LastStatus(Arc<Mutex<Option<StatusCode>>>);
 
 impl LastStatus {
@@ -23,7 +24,7 @@ impl LastStatus {
 }
 
 #[derive(Debug)]
-pub(super) struct Answers(pub(super) HttpClient);
+pub(super) struct Answers(pub(super) HttpClient, pub(super) LastStatus);
 
 #[async_trait]
 impl HttpService for Answers {
@@ -36,7 +37,7 @@ impl HttpService for Answers {
             .any(|pair| matches!(pair, "list-type=2" | "comp=list"));
         let last_status = request.extensions().get::<LastStatus>().cloned();
         let response = self.0.execute(request).await;
-        if let Some(LastStatus(last)) = last_status {
+        for LastStatus(last) in last_status.iter().chain([&self.1]) {
             *last.lock().unwrap_or_else(PoisonError::into_inner) =
                 response.as_ref().ok().map(HttpResponse::status);
         }

@@ -15,6 +15,7 @@ const SERVICE: Service = Service {
     // Azure takes no hyphens here.
     uid: "etcd_snapshot_uid",
     forbidden: ". Check the credentials. They need the role Storage Blob Data Contributor, or the permissions racwdl",
+    bad_request: "",
     hints: &[("lookup address", ". Check azure.account and azure.endpoint")],
 };
 

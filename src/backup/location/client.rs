@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_operator_pki::object_store_config;
+use http::StatusCode;
 use object_store::{
     ClientOptions, Error, RetryConfig,
     client::{HttpClient, HttpConnector},
@@ -10,7 +11,10 @@ use object_store::{
 use reqwest::{Certificate, Proxy};
 use url::Url;
 
-use super::{answers::Answers, proxy::Proxies};
+use super::{
+    answers::{Answers, LastStatus},
+    proxy::Proxies,
+};
 use crate::{
     failure::Failure,
     settings::{Settings, trim},
@@ -42,6 +46,8 @@ pub(super) struct Service {
     pub(super) uid: &'static str,
     /// The advice if a request is forbidden.
     pub(super) forbidden: &'static str,
+    /// The advice for the status 400, which a HEAD request gets without an error code.
+    pub(super) bad_request: &'static str,
     /// The advice for errors that contain a text.
     pub(super) hints: &'static [(&'static str, &'static str)],
 }
@@ -52,6 +58,7 @@ pub(super) struct Provider {
     pub(super) service: &'static Service,
     /// For messages.
     route: String,
+    status: LastStatus,
 }
 
 impl Provider {
@@ -66,6 +73,7 @@ impl Provider {
             _ if why.contains("UnknownIssuer") => {
                 ". Put the store's CA into ca.crt of the credentials Secret, or use --store-ca for kubectl etcd"
             }
+            _ if self.status.get() == Some(StatusCode::BAD_REQUEST) => self.service.bad_request,
             _ => self.service.hints.iter().find(|(text, _)| why.contains(text)).map_or("", |(_, hint)| hint),
         };
         let why = answer(&why).unwrap_or(why);
@@ -144,7 +152,9 @@ pub(super) fn build(
         .read_timeout(READ_TIMEOUT)
         .proxy(Proxy::custom(move |url| proxies.choose(url)))
         .build();
-    Ok((HttpClient::new(Answers(HttpClient::new(client.map_err(bad)?))), Provider { service, route }))
+    let status = LastStatus::default();
+    let answers = Answers(HttpClient::new(client.map_err(bad)?), status.clone());
+    Ok((HttpClient::new(answers), Provider { service, route, status }))
 }
 
 /// Hands object_store a client that is built already.

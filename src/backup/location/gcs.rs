@@ -13,6 +13,7 @@ use crate::{failure::Failure, settings::Settings};
 const SERVICE: Service = Service {
     uid: "etcd-snapshot-uid",
     forbidden: ". Check the credentials. They need the role Storage Object User",
+    bad_request: "",
     hints: &[],
 };
 

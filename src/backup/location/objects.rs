@@ -259,7 +259,7 @@ mod tests {
     }
 
     fn folder(status: u16) -> Objects {
-        const SERVICE: Service = Service { uid: "", forbidden: "", hints: &[] };
+        const SERVICE: Service = Service { uid: "", forbidden: "", bad_request: "", hints: &[] };
         let endpoint = "https://store.invalid".parse().unwrap();
         let (_, provider) = client::build(&Settings::default(), &endpoint, &SERVICE).unwrap();
         let store = AmazonS3Builder::new()
@@ -268,7 +268,10 @@ mod tests {
             .with_access_key_id("id")
             .with_secret_access_key("key")
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Connector(HttpClient::new(Answers(HttpClient::new(Refusing(status))))));
+            .with_http_connector(Connector(HttpClient::new(Answers(
+                HttpClient::new(Refusing(status)),
+                LastStatus::default(),
+            ))));
         Objects::new(Arc::new(store.build().unwrap()), "s3://b".to_owned(), provider)
     }
 

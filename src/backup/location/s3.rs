@@ -31,11 +31,11 @@ const SERVICE: Service = Service {
     uid: "etcd-snapshot-uid",
     forbidden: ". Check the credentials and s3.region. The credentials need s3:ListBucket, s3:GetObject, s3:PutObject \
                 and s3:AbortMultipartUpload, and s3:DeleteObject if a schedule deletes old snapshots",
+    bad_request: OTHER_REGION,
     hints: &[
         ("InvalidContentType", ". If the store has no TLS, begin s3.endpoint with http://"),
         ("lookup address", NO_HOST),
         ("not valid for name", NO_HOST),
-        ("400 Bad Request", OTHER_REGION),
         ("redirect", OTHER_REGION),
     ],
 };

@@ -235,25 +235,33 @@ fn all_members_lost(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 /// Adopted members have not served yet. A recovery, a restore in place and a pause have their own messages.
 fn adopting(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let has_own_message = quorum_loss::active(case.s).is_some()
-        || stopped_for_restore(case).is_some()
-        || pause::is_paused(case.s);
+    let has_own_message =
+        quorum_loss::active(case.s).is_some() || is_stopped_for_restore(case) || pause::is_paused(case.s);
     let message = adoption::awaiting_quorum(case.s).filter(|_| !has_own_message)?;
     Some((Reason::Adopting, message))
 }
 
 /// No member serves clients because of a restore in place: the old ones are stopped, and the new one has not answered yet.
-fn stopped_for_restore(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let stage = case.record.in_place.as_ref()?.stage;
+fn is_stopped_for_restore(case: &StatusInput<'_>) -> bool {
+    case.record.in_place.as_ref().is_some_and(|it| it.stage.stops_members())
+        || is_restored_member_unprobed(case)
+}
+
+fn is_restored_member_unprobed(case: &StatusInput<'_>) -> bool {
     // The first probe of the new member may come before the operator has logged in to it.
     let early = |m: &MemberFacts| {
         m.pod.present().is_some_and(|pod| pod.ready) && m.probe.status().is_some() && !m.probe.serves()
     };
-    let unprobed = stage == RestoreStage::Growing && (case.s.staged.is_some() || case.s.voters().all(early));
-    let locked_out = root_password::locked_out(case.s).filter(|_| unprobed);
-    locked_out
-        .or_else(|| restore_in_place::progress(case.s, case.record))
-        .filter(|_| stage.stops_members() || unprobed)
+    let grows = case.record.in_place.as_ref().is_some_and(|it| it.stage == RestoreStage::Growing);
+    grows && (case.s.staged.is_some() || case.s.voters().all(early))
+}
+
+fn stopped_for_restore(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    if !is_stopped_for_restore(case) {
+        return None;
+    }
+    let locked_out = root_password::locked_out(case.s).filter(|_| is_restored_member_unprobed(case));
+    locked_out.or_else(|| restore_in_place::progress(case.s, case.record))
 }
 
 fn recovering(case: &StatusInput<'_>) -> Option<ReasonMessage> {

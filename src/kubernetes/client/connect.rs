@@ -1,11 +1,9 @@
 //! Builds the client for the API server, for the operator, the plugin and `etcd-migrate`.
 //!
-//! kube merges the kubeconfigs, selects the context, runs exec plugins and reloads a Pod's token and CA. The submodules
-//! correct kube where it would fail a user of kubectl.
-//!
-//! The stack is made of kube's layers. kube's default stack has no setting for the certificate rules or the read buffer, and
-//! it runs an exec plugin three times.
+//! kube merges the kubeconfigs, selects the context and reloads a Pod's CA, and hyper-util talks to proxies. Each submodule says
+//! where kube would fail a user of kubectl. kube's default stack has no setting for the certificate rules or the read buffer.
 
+mod exec;
 mod kubeconfig;
 mod login;
 mod oidc;

@@ -377,20 +377,6 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_rollback_without_a_retry_opens_and_loses_its_unknown_fields() {
-        let cluster = settled(old_spec());
-        let spec = status(&cluster)["observed"].clone();
-        let kept = json!({"spec": spec, "rollback": {"generation": 7, "member": "db-a", "message": "why"}});
-        let cluster = edited(&cluster, &json!({"status": {"lastGood": kept}}));
-        let unknown = json!({"failingMembers": ["db-b"], "notStartingMembers": ["db-b"], "lostQuorum": true,
-            "rollback": {"mayCure": true}});
-        let cluster = edited(&cluster, &json!({"status": {"lastGood": unknown}}));
-        let record = observed::cluster_record(&cluster);
-        assert!(record.last_good.as_ref().unwrap().retry.is_none());
-        assert_eq!(status(&written(&cluster, &record))["lastGood"], kept);
-    }
-
-    #[test]
     fn an_adoption_drops_the_target() {
         let cluster = settled(old_spec());
         assert_eq!(status(&written(&cluster, &ClusterRecord::default())).get("observed"), None);

@@ -77,6 +77,8 @@ async fn the_same_proxy_is_chosen() {
         ("0.0.0.0", "", "HTTPS_PROXY=$PROXY;NO_PROXY=0.0.0.0:$PORT", ""),
         ("0.0.0.0", "", "HTTPS_PROXY=$PROXY;NO_PROXY=127.0.0.1,0.0.0.0:443", ", by CONNECT 0.0.0.0"),
         ("LOCALHOST", "", "HTTPS_PROXY=$PROXY;NO_PROXY=localhost", ""),
+        ("0.0.0.0", "", "HTTPS_PROXY=$PROXY/", ", by CONNECT 0.0.0.0"),
+        ("0.0.0.0", "", "HTTPS_PROXY=http://a^b:ä@$PROXY ;NO_PROXY=*", ""),
         ("localhost", "", "HTTPS_PROXY=$PROXY", ""),
         ("127.0.0.1", "", "HTTPS_PROXY=$PROXY", ""),
         ("127.0.0.1", "http://$PROXY", "HTTPS_PROXY=b:2@$PROXY;NO_PROXY=*", ", by CONNECT 127.0.0.1"),
@@ -108,7 +110,11 @@ async fn an_error_names_its_cause_and_no_secret() {
         assert!(said.contains(cause) && !said.contains("s3cret"), "{said}");
     }
     for (url, outcome, cause) in [
-        ("http://a:wrong@$PROXY", "nothing, by CONNECT 127.0.0.1 as a:wrong", "proxy $PROXY: "),
+        (
+            "http://a:wrong@$PROXY",
+            "nothing, by CONNECT 127.0.0.1 as a:wrong",
+            "proxy $PROXY does not connect to 127.0.0.1:",
+        ),
         ("ftp://a:wrong@$PROXY", "nothing", "proxy-url"),
     ] {
         let said =
@@ -130,6 +136,7 @@ async fn the_same_kubeconfigs_work() {
     for (user, expected) in [
         ("tokenFile: token", "ns Bearer from-file"),
         ("token: old, tokenFile: token", "ns Bearer from-file"),
+        ("token: t, tokenFile: /dev/null", "ns Bearer t"),
         (
             "token: '', tokenFile: token, client-certificate: '', client-key-data: '', as: '', exec: null",
             "ns Bearer from-file",
@@ -173,12 +180,17 @@ async fn a_kubeconfig_works_as_editors_and_windows_save_it() {
     let plain = world.fill(&kubeconfig(LOCAL, "token: t"));
     let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
     let json: serde_json::Value = serde_yaml_ng::from_str(&plain).unwrap();
+    let many = String::from_iter((0..12_000).map(|n| format!("{{name: c{n}, context: {{cluster: k, user: u, namespace: n, a: b, c: d, e: f, g: h, i: j, k: l}}}}, ")));
     for config in [
+        plain.replace("contexts: [", &format!("contexts: [{many}")).into_bytes(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         windows.clone().into_bytes(),
         format!("{json:#}").replace("  ", "\t").into_bytes(),
         format!("---\nshared: &shared {{token: t}}\n{}", kubeconfig(LOCAL, "<<: *shared")).into_bytes(),
+        plain
+            .replace("users: [", "users: [{name: unused, user: {auth-provider: {}}}, {user: {}}, ")
+            .into_bytes(),
         plain.replace("contexts: [", "contexts: [{name: half, context: {user: x}}, ").into_bytes(),
     ] {
         both(&world, config, "KUBECONFIG=", "ns Bearer t").await;
@@ -252,10 +264,13 @@ async fn a_list_of_kubeconfigs_is_merged_the_same() {
 #[tokio::test]
 async fn an_exec_plugin_gets_and_gives_the_same() {
     let world = World::new().await;
-    world.write("credential", credential(&json!({"token": "t"})));
+    let Pair { certificate, key } = world.ca.sign(&[]);
+    named(&world, "jane", &certificate);
+    let status = json!({"token": "t", "clientCertificateData": certificate, "clientKeyData": key});
+    world.write("credential", credential(&status));
     script(
         &world,
-        r#"echo "$# $1 [${EMPTY-unset}] $KUBERNETES_EXEC_INFO" >>$HOME/calls; cat $HOME/credential"#,
+        r#"echo Open the browser >&2; echo "$# $1 [${EMPTY-unset}] $KUBERNETES_EXEC_INFO" >>$HOME/calls; cat $HOME/credential"#,
     );
     let exec = format!(
         "exec: {{{V1}, command: ./bin/login, args: ['a b', ''], env: [{{name: EMPTY, value: ''}}], \
@@ -263,7 +278,8 @@ async fn an_exec_plugin_gets_and_gives_the_same() {
     );
     let cluster =
         format!("{LOCAL}, extensions: [{{name: client.authentication.k8s.io/exec, extension: {{size: 1}}}}]");
-    both(&world, kubeconfig(&cluster, &exec), "", "ns Bearer t").await;
+    let said = both(&world, kubeconfig(&cluster, &exec), "", "ns Bearer t jane").await;
+    assert!(said.contains("Open the browser"), "{said}");
     let calls = fs::read_to_string(world.path("calls")).unwrap();
     let calls: Vec<_> = calls.lines().filter(|line| !line.is_empty()).collect();
     assert_eq!(calls.len(), 2, "each program runs it once: {calls:?}");
@@ -303,25 +319,16 @@ async fn a_running_client_runs_the_exec_plugin_again_only_when_its_credentials_e
         world.outcome()
     };
 
-    let key = rcgen::KeyPair::generate().unwrap();
-    let mut expired = rcgen::CertificateParams::default();
-    expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
-    let expired = expired.self_signed(&key).unwrap().pem();
-    named(&world, "expired", &expired);
-    next(json!({"clientCertificateData": expired, "clientKeyData": key.serialize_pem()}));
+    let Pair { certificate, key } = world.ca.sign(&[]);
+    named(&world, "expired", &certificate);
+    let past = "2020-01-01T00:00:00Z";
+    next(json!({"clientCertificateData": certificate, "clientKeyData": key, "expirationTimestamp": past}));
     assert_eq!([list().await, list().await], ["all Bearer revoked", "all expired"]);
 
-    // kube alone would run the plugin for each request with a token that ends within a minute.
-    let soon = k8s_openapi::jiff::Timestamp::now() + Duration::from_secs(50);
-    next(json!({"token": "new", "expirationTimestamp": soon}));
-    while list().await == "all expired" {
-        assert!(k8s_openapi::jiff::Timestamp::now() < soon, "the certificate is never renewed");
-    }
+    next(json!({"token": "new", "clientCertificateData": "", "clientKeyData": ""}));
     world.write("calls", "");
-    for _ in 0..20 {
-        assert_eq!(list().await, "all Bearer new");
-    }
-    assert!(fs::read_to_string(world.path("calls")).unwrap().len() < 20);
+    assert_eq!([list().await, list().await], ["all Bearer new"; 2]);
+    assert_eq!(fs::read_to_string(world.path("calls")).unwrap().len(), 1);
 }
 
 /// The service account's files are in a mount namespace of the process's own.

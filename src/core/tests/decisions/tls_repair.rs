@@ -305,7 +305,7 @@ fn after_all_secrets_are_lost_a_new_ca_waits_only_while_there_is_a_quorum() {
     edited.cluster.has_quota = true;
     steps::edit(&mut edited, |b| b.quota *= 2);
     assert_eq!(steps::settle(&mut edited), 0, "not with a larger quota either");
-    edited.members[1].member.permit = etcd_operator_core::spec::Permit::from_text("Defragmenting/0/pod1");
+    edited.members[1].member.permit = etcd_operator_core::spec::Permit::from_text("RestartRequested/0/pod1");
     assert_eq!(member_in(&edited, 1).restart, etcd_operator_core::situation::RestartMethod::Later);
 
     let lose_sandbox = |s: &mut ClusterSituation, n: usize| {

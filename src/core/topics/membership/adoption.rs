@@ -393,7 +393,7 @@ pub(crate) fn awaits_quorum(s: &ClusterSituation) -> bool {
 /// The message while no adopted member serves yet.
 pub(crate) fn awaiting_quorum(s: &ClusterSituation) -> Option<String> {
     awaits_quorum(s).then(|| {
-let names = list(newly_adopted(s).map(|m| m.member.name.to_string()));
+        let names = list(newly_adopted(s).map(|m| m.member.name.to_string()));
         let last = if s.is_formed() || cluster_id(s).is_some() {
             format!(
                 "recover from one member with `kubectl etcd recover {} --from MEMBER --force`, which loses the writes that only the others had",

@@ -5,7 +5,7 @@ use etcd_operator_core::{kinds::windows::Target, time::Time};
 use k8s_openapi::jiff::{Span, Timestamp, civil::DateTime, fmt::strtime, tz::TimeZone};
 
 /// A time in lower case, without its zone.
-const FORMATS: [&str; 10] = [
+const FORMATS: [&str; 12] = [
     "%F %T%.f",
     "%F %R",
     "%Ft%T%.f",
@@ -17,6 +17,8 @@ const FORMATS: [&str; 10] = [
     "%a %d %b %Y %T",
     "%a %d %b %Y %I:%M:%S %p",
     "%a, %d %b %Y %T",
+    "%A %d %B %Y %I:%M:%S %p",
+    "%A, %d %B, %Y %I:%M:%S %p",
 ];
 const UNKNOWN: &str = "is not latest, a revision, or a time such as \"2026-12-18 03:00 UTC\" or \"10m ago\"";
 
@@ -50,12 +52,16 @@ fn parse_absolute(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let Some((at, zone)) = words.iter().enumerate().find_map(|(at, word)| Some((at, parse_zone(word)?)))
     else {
         return Err(match text.contains(':') {
-            true => "has no time zone, or an ambiguous one. Write UTC, an offset such as +01:00, or a name such as Europe/Berlin",
+            true => "has no time zone that is known and unambiguous. Add UTC, an offset such as +01:00, or a name such as Europe/Berlin, as a word of its own",
             false => UNKNOWN,
         }
         .to_owned());
     };
     words.remove(at);
+    // Go prints both an offset and a name.
+    if words.get(at) == Some(&"utc") && zone == TimeZone::UTC {
+        words.remove(at);
+    }
     let today = zone.to_datetime(now).date();
     let yesterday = today.yesterday().map_err(|_| UNKNOWN)?;
     let local =
@@ -104,6 +110,9 @@ mod tests {
             "Sat 26 Dec 2026 08:44:38 PM UTC",
             "Sat Dec 26 23:44:38 +03 2026",
             "Sat, 26 Dec 2026 15:44:38 -0500",
+            "Saturday 26 December 2026 08:44:38 PM UTC",
+            "Saturday, 26 December, 2026 08:44:38 PM UTC",
+            "2026-12-26 20:44:38 +0000 UTC",
             "today 20:44:38 UTC",
             "@1798317878",
             "60m ago",

@@ -13,7 +13,7 @@ use kube::{
     Config,
     config::{AuthInfo, Kubeconfig},
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::ApiServer;
 use crate::client::error::ConfigError;
@@ -23,6 +23,15 @@ pub(super) struct Kubeconfigs {
     searched: Vec<PathBuf>,
     merged: Kubeconfig,
     users: Vec<UserEntry>,
+    faults: Vec<Fault>,
+}
+
+/// An entry that cannot be decoded. It matters only if it is selected.
+struct Fault {
+    /// `clusters`, `contexts` or `users`.
+    list: &'static str,
+    name: String,
+    message: String,
 }
 
 /// A user, and the file that defines it.
@@ -40,10 +49,10 @@ impl Kubeconfigs {
             (None, Some(list)) => env::split_paths(&list).filter(|p| !p.as_os_str().is_empty()).collect(),
             (None, None) => home_file().into_iter().collect(),
         };
-        let (mut merged, mut users) = (Kubeconfig::default(), Vec::new());
+        let (mut merged, mut users, mut faults) = (Kubeconfig::default(), Vec::new(), Vec::new());
         for file in &searched {
             let place = format!("kubeconfig {}", file.display());
-            let next = match read(file) {
+            let next = match read(file, &mut faults) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound && named.is_none() => continue,
                 next => next.map_err(ConfigError::of(&place))?,
             };
@@ -51,7 +60,7 @@ impl Kubeconfigs {
             users.extend(names.map(|name| UserEntry { name, file: file.clone() }));
             merged = merged.merge(next).map_err(ConfigError::of(&place))?;
         }
-        Ok(Self { searched, merged, users })
+        Ok(Self { searched, merged, users, faults })
     }
 
     pub(super) fn current_context(&self) -> Option<&str> {
@@ -69,18 +78,32 @@ impl Kubeconfigs {
         self.searched.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
     }
 
+    fn check(&self, list: &str, name: &str) -> Result<(), ConfigError> {
+        let fault = self.faults.iter().find(|fault| fault.list == list && fault.name == name);
+        fault.map_or(Ok(()), |fault| Err(ConfigError(fault.message.clone())))
+    }
+
     pub(super) fn select(&self, name: &str) -> Result<ApiServer, ConfigError> {
+        self.check("contexts", name)?;
         let context = self.merged.contexts.iter().find(|context| context.name == name);
         let Some(context) = context.and_then(|named| named.context.as_ref()) else {
             return Err(ConfigError(format!("there is no context {name:?} in {}", self.file_names())));
         };
-        let selected = Kubeconfig { current_context: Some(name.to_owned()), ..self.merged.clone() };
-        let mut config = Config::try_from(selected).map_err(ConfigError::of(format!("context {name:?}")))?;
+        self.check("clusters", &context.cluster)?;
+        context.user.iter().try_for_each(|user| self.check("users", user))?;
+        let mut selected = Kubeconfig { current_context: Some(name.to_owned()), ..self.merged.clone() };
 
-        // kube falls back to HTTPS_PROXY, but NO_PROXY must apply only to that variable.
-        let cluster = self.merged.clusters.iter().find(|cluster| cluster.name == context.cluster);
-        if cluster.and_then(|named| named.cluster.as_ref()?.proxy_url.as_ref()).is_none() {
+        // Without a proxy-url, kube parses HTTPS_PROXY, and fails on a value that Go accepts or that NO_PROXY rules out.
+        let cluster = selected.clusters.iter_mut().find(|cluster| cluster.name == context.cluster);
+        let unproxied = cluster.and_then(|named| named.cluster.as_mut()).filter(|it| it.proxy_url.is_none());
+        let has_placeholder =
+            unproxied.map(|cluster| cluster.proxy_url.insert("placeholder".into())).is_some();
+        let mut config = Config::try_from(selected).map_err(ConfigError::of(format!("context {name:?}")))?;
+        if has_placeholder {
             config.proxy_url = None;
+            if let Some(cluster) = config.auth_info.exec.as_mut().and_then(|exec| exec.cluster.as_mut()) {
+                cluster.proxy_url = None;
+            }
         }
         Ok(ApiServer {
             config,
@@ -95,7 +118,7 @@ impl Kubeconfigs {
 impl UserEntry {
     /// The user as the file has it now. None if the file cannot be read again, as a pipe cannot.
     pub(super) fn reread(&self) -> Option<AuthInfo> {
-        let kubeconfig = self.file.is_file().then(|| read(&self.file))?.ok()?;
+        let kubeconfig = self.file.is_file().then(|| read(&self.file, &mut Vec::new()))?.ok()?;
         kubeconfig.auth_infos.into_iter().find(|user| user.name == self.name)?.auth_info
     }
 }
@@ -109,31 +132,41 @@ fn home_file() -> Option<PathBuf> {
     preferred.map(|home| file(home.into())).find(|file| file.exists()).or_else(|| env::home_dir().map(file))
 }
 
-fn read(file: &Path) -> io::Result<Kubeconfig> {
+fn read(file: &Path, faults: &mut Vec<Fault>) -> io::Result<Kubeconfig> {
     let absolute = path::absolute(file)?;
     let mut merged = Kubeconfig::default();
-    for mut document in read_documents(file)?.into_iter().filter(|document| !document.is_null()) {
+    for mut document in parse_documents(&fs::read(file)?)?.into_iter().filter(|document| !document.is_null())
+    {
         normalise(&mut document, absolute.parent().unwrap_or(&absolute));
-        let next = serde_json::from_value(document).map_err(|error| {
-            match error.to_string().rsplit_once(", expected ") {
-                // The first part quotes the value, which may be a token.
-                Some((_, expected)) => {
-                    io::Error::other(format!("a field has the wrong type: expected {expected}"))
-                }
-                None => io::Error::other(error),
-            }
-        })?;
-        merged = merged.merge(next).map_err(io::Error::other)?;
+        for list in ["clusters", "contexts", "users"] {
+            let Some(entries) = document.get_mut(list).and_then(Value::as_array_mut) else { continue };
+            entries.retain(|entry| {
+                let Err(error) = decode(json!({list: [entry]})) else { return true };
+                let name = entry["name"].as_str().unwrap_or_default().to_owned();
+                let message = format!("kubeconfig {}: {name:?} in {list}: {error}", file.display());
+                faults.push(Fault { list, name, message });
+                false
+            });
+        }
+        merged = merged.merge(decode(document)?).map_err(io::Error::other)?;
     }
     Ok(merged)
 }
 
-/// The YAML or JSON documents of a file. It may be UTF-16, which PowerShell's `>` writes.
-pub(super) fn read_documents(file: &Path) -> io::Result<Vec<Value>> {
+fn decode(document: Value) -> io::Result<Kubeconfig> {
+    serde_json::from_value(document).map_err(|error| match error.to_string().rsplit_once(", expected ") {
+        // The first part quotes the value, which may be a token.
+        Some((_, expected)) => io::Error::other(format!("a field has the wrong type: expected {expected}")),
+        None => io::Error::other(error),
+    })
+}
+
+/// The YAML or JSON documents in a text. It may be UTF-16, which PowerShell's `>` writes.
+pub(super) fn parse_documents(bytes: &[u8]) -> io::Result<Vec<Value>> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
-    let text = match fs::read(file)?.as_slice() {
+    let text = match bytes {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
         [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
@@ -144,6 +177,8 @@ pub(super) fn read_documents(file: &Path) -> io::Result<Vec<Value>> {
     let options = serde_saphyr::options! {
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
         with_snippet: false,
+        // The default refuses a kubeconfig with 12,000 contexts. The limits on aliases stay.
+        budget: serde_saphyr::budget! { max_nodes: usize::MAX, max_events: usize::MAX },
     };
     serde_saphyr::from_multiple_with_options(&text, options)
         .map_err(|error| io::Error::other(error.to_string()))

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tower::BoxError;
 
 use super::{
-    kubeconfig::{UserEntry, read_documents, read_field},
+    kubeconfig::{UserEntry, parse_documents, read_field},
     transport,
 };
 use crate::client::error::{ConfigError, chain};
@@ -150,7 +150,7 @@ async fn save(user: &UserEntry, values: &[(&str, &str)]) -> Result<(), ConfigErr
 
 /// In place, as kubectl does it, so that links, owner and mode stay.
 fn rewrite(user: &UserEntry, values: &[(&str, &str)]) -> io::Result<()> {
-    let mut documents = read_documents(&user.file)?;
+    let mut documents = parse_documents(&fs::read(&user.file)?)?;
     let users = documents.iter_mut().filter_map(|document| document.get_mut("users")?.as_array_mut());
     let entry = users.flatten().find(|entry| entry["name"] == user.name.as_str());
     let config = entry.and_then(|entry| entry.pointer_mut("/user/auth-provider/config")?.as_object_mut());

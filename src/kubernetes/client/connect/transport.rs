@@ -27,7 +27,7 @@ use kube::{
 };
 use rustls::{ClientConfig, client::ResolvesClientCert};
 use tokio::net::TcpStream;
-use tower::{BoxError, ServiceExt as _, util::BoxCloneSyncService};
+use tower::{BoxError, ServiceExt as _, service_fn, util::BoxCloneSyncService};
 
 use super::variable;
 use crate::client::error::{ConfigError, chain};
@@ -56,13 +56,21 @@ pub(super) fn choose_proxy(config: &Config, use_variables: bool) -> Result<Optio
     };
     // A password may contain `@`. Go ends it at the last one, and hyper-util at the first.
     let url = url.trim().replacen('@', "%40", url.matches('@').count().saturating_sub(1));
-    let matcher = || Matcher::builder().all(&url);
-    if matcher().build().intercept(server).is_none() {
-        // The URL may have a password, so it is not quoted.
-        return Err(ConfigError(format!("{setting} is not an http, https or socks5 URL")));
+    let url = if url.contains("://") { url } else { format!("http://{url}") };
+    let exempt = no_proxy::for_port(&exempt, port_of(server));
+    let choose = |url: &str| Matcher::builder().all(url).no(&exempt).build().intercept(server);
+    // Any valid URL tells whether the server is exempt.
+    if choose("http://proxy").is_none() {
+        return Ok(None);
     }
-    let port = server.port_u16().unwrap_or(if name == "HTTPS_PROXY" { 443 } else { 80 });
-    Ok(matcher().no(no_proxy::for_port(&exempt, port)).build().intercept(server))
+    // The URL may have a password, so it is not quoted.
+    choose(&url)
+        .map(Some)
+        .ok_or_else(|| ConfigError(format!("{setting} is not an http, https or socks5 URL")))
+}
+
+fn port_of(url: &Uri) -> u16 {
+    url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 })
 }
 
 pub(super) fn pool(
@@ -107,13 +115,35 @@ fn through_proxy(
     } else {
         // The connector knows only the schemes http and https.
         let plain = format!("http://{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(1080));
-        let mut socks = SocksV5::new(plain.parse().map_err(ConfigError::of("the SOCKS proxy"))?, connector);
-        if let Some((name, password)) = proxy.raw_auth() {
-            socks = socks.with_auth(name.to_owned(), password.to_owned());
-        }
-        Connector::new(socks.map_err(|error| BoxError::from(error.to_string())))
+        let anonymous = SocksV5::new(plain.parse().map_err(ConfigError::of("the SOCKS proxy"))?, connector);
+        let login = proxy
+            .raw_auth()
+            .map(|(name, password)| anonymous.clone().with_auth(name.into(), password.into()));
+        Connector::new(service_fn(move |target: Uri| {
+            let (anonymous, login) = (anonymous.clone(), login.clone());
+            async move {
+                let Some(login) = login else {
+                    return Ok(anonymous.oneshot(target).await.map_err(|e| e.to_string())?);
+                };
+                // Go offers both methods at once, and hyper-util only one. `ssh -D` takes no password.
+                match login.oneshot(target.clone()).await.map_err(|error| error.to_string()) {
+                    Ok(stream) => Ok(stream),
+                    Err(refusal) => anonymous.oneshot(target).await.map_err(|_| BoxError::from(refusal)),
+                }
+            }
+        }))
     };
-    Ok(Connector::new(route.map_err(move |error| format!("proxy {address}: {}", chain(&*error)).into())))
+    Ok(Connector::new(service_fn(move |server: Uri| {
+        let (route, address) = (route.clone(), address.clone());
+        // Both connectors take 443 for a missing port.
+        let target = format!("{}:{}", server.host().unwrap_or_default(), port_of(&server));
+        async move {
+            let connected = route.oneshot(target.parse()?).await;
+            connected.map_err(|error| {
+                format!("proxy {address} does not connect to {target}: {}", chain(&*error)).into()
+            })
+        }
+    })))
 }
 
 fn with_tls<C>(

@@ -9,7 +9,9 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use etcd_operator_api::{VolumeRecord, conditions, labels};
+use etcd_operator_api::{
+    EtcdDefrag, EtcdDefragPolicy, EtcdPrefixRestore, EtcdSnapshot, VolumeRecord, conditions, labels,
+};
 use etcd_operator_core::{
     certificates::Signed,
     former::Ownership,
@@ -87,7 +89,12 @@ fn every_stored_field_is_still_read() {
             match object["kind"].as_str().unwrap() {
                 "EtcdCluster" => all.extend(lost::<EtcdCluster>(&object)),
                 "EtcdMember" => all.extend(lost::<EtcdMember>(&object)),
-                _ => {}
+                "EtcdSnapshot" => all.extend(lost::<EtcdSnapshot>(&object)),
+                "EtcdSnapshotSchedule" => all.extend(lost::<EtcdSnapshotSchedule>(&object)),
+                "EtcdPrefixRestore" => all.extend(lost::<EtcdPrefixRestore>(&object)),
+                "EtcdDefrag" => all.extend(lost::<EtcdDefrag>(&object)),
+                "EtcdDefragPolicy" => all.extend(lost::<EtcdDefragPolicy>(&object)),
+                other => assert!(!other.starts_with("Etcd"), "{other}"),
             }
         }
     }
@@ -101,6 +108,7 @@ fn no_member_of_a_settled_cluster_restarts_before_an_edit() {
         "54000c1/defaults",
         "54000c1/memory",
         "54000c1/running",
+        "809b855/recovered",
         "809b855/secret-copies",
         "6b6a3867/member-record",
         "e0040595/clients",
@@ -110,8 +118,7 @@ fn no_member_of_a_settled_cluster_restarts_before_an_edit() {
         let mut world = open(sample);
         assert_eq!((disruptions(&mut world), progressing(&world)), (vec![], "Reconciled".into()), "{sample}");
         world.edit(&json!({"options": {"logLevel": "warn"}}));
-        disruptions(&mut world);
-        assert_ne!(progressing(&world), "Reconciled", "{sample}");
+        assert_ne!(disruptions(&mut world), [""; 0], "{sample}: {:?}", world.status().conditions);
     }
 }
 
@@ -173,6 +180,16 @@ fn a_new_cluster_adopts_a_volume_by_its_member_record() {
     let former = adoption::view(&left, &serde_json::from_value(cluster).unwrap()).unwrap();
     assert_eq!((former.pvc, former.obstacle), (Ownership::Orphan, None));
     assert_eq!(json!(former.cluster_id.unwrap().to_string()), stored["clusterID"]);
+}
+
+#[test]
+fn the_volumes_of_a_recovered_cluster_get_the_time_of_that_recovery() {
+    let mut world = open("809b855/recovered");
+    disruptions(&mut world);
+    for pvc in world.all("PersistentVolumeClaim") {
+        let pvc: PersistentVolumeClaim = serde_json::from_value(pvc).unwrap();
+        assert!(VolumeRecord::of(&pvc.metadata).unwrap().recovery.is_some());
+    }
 }
 
 #[test]
