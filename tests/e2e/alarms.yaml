@@ -205,8 +205,8 @@ tests:
   "slow::recipes::": [crash, lost-volume, PeersUnverified]
   slow::recorder::a_range_delete_is_recorded_and_a_gap_closes_although_a_segment_is_archived: [BackupGap]
   slow::recorder::changed_users_reach_the_backup_and_a_restore_from_before_that_warns: [BackupLagging, OlderUsersRestored]
-  # An earlier release raises CertificatesUnusable while it signs.
-  "slow::releases::": [restore-in-place, lost-objects, recovery, failing-backup, RolledBack, PodUnschedulable, ImagePullFailed, CrdsOutdated, CertificatesUnusable, PeersUnverified, QuotaExceedsStorage, WalExceedsStorage]
+  # The last release raises CertificatesUnusable while it signs, and CompactionNeedsRoot.
+  "slow::releases::": [CompactionNeedsRoot, restore-in-place, lost-objects, recovery, failing-backup, RolledBack, PodUnschedulable, ImagePullFailed, CrdsOutdated, CertificatesUnusable, PeersUnverified, QuotaExceedsStorage, WalExceedsStorage]
   # While peer TLS is turned on, etcd's prober may keep a peer's plain URL, and fail on a link that works.
   slow::releases::in_progress::each_change_is_finished: [PeerUnreachable]
   slow::releases::backups::files_are_restored_the_schedule_goes_on_and_running_helper_pods_finish: [PrefixRestoreRetried, RestoreFailed]
