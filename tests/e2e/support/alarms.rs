@@ -59,7 +59,7 @@ impl Declarations {
         while let Some(word) = open.pop() {
             match self.causes.get(word) {
                 Some(words) => open.extend(words),
-                None => reasons.extend([word.parse::<Reason>().unwrap().as_str()]),
+                None => reasons.extend([word.as_str()]),
             }
         }
         reasons

@@ -23,11 +23,13 @@ use crate::client::error::ConfigError;
 /// How often the files with a token or a certificate are read again. client-go's period for tokens.
 const REREAD: Duration = Duration::from_secs(60);
 
+/// A client certificate and its key, in PEM.
+type KeyPair = (Vec<u8>, Vec<u8>);
+
 #[derive(Clone, Default)]
 pub(super) struct Credentials {
     pub(super) header: Option<HeaderValue>,
-    /// A client certificate and its key, in PEM.
-    pub(super) certificate: Option<(Vec<u8>, Vec<u8>)>,
+    pub(super) certificate: Option<KeyPair>,
     /// None if they last until the API server refuses them.
     pub(super) expires: Option<Timestamp>,
 }
@@ -133,7 +135,7 @@ fn read_credentials(user: &AuthInfo) -> Result<Credentials, ConfigError> {
     Ok(Credentials { header, certificate, expires: None })
 }
 
-fn read_certificate(user: &AuthInfo) -> Result<Option<(Vec<u8>, Vec<u8>)>, ConfigError> {
+fn read_certificate(user: &AuthInfo) -> Result<Option<KeyPair>, ConfigError> {
     let chain = read_field(user.client_certificate_data.as_deref(), user.client_certificate.as_deref())?;
     let Some(chain) = chain else { return Ok(None) };
     let key = read_field(exposed(&user.client_key_data), user.client_key.as_deref())?;
