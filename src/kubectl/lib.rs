@@ -15,6 +15,7 @@ mod events;
 mod failure;
 #[cfg(test)]
 mod fixtures;
+pub mod interrupt;
 mod output;
 mod overview;
 mod report;
@@ -23,4 +24,4 @@ pub mod retained;
 pub use args::Arguments;
 pub use commands::{completion::complete, run, snapshot::save_snapshot};
 pub use failure::Failure;
-pub use output::Screen;
+pub use output::{Screen, progress};

@@ -3,7 +3,7 @@
 use std::{io::Write as _, process::ExitCode};
 
 use clap::Parser as _;
-use etcd_operator_kubectl::{Arguments, Screen, complete, run};
+use etcd_operator_kubectl::{Arguments, Screen, complete, progress, run};
 
 /// What a shell reports for kubectl, which SIGPIPE ends.
 const CLOSED_PIPE: u8 = 141;
@@ -33,7 +33,9 @@ fn main() -> ExitCode {
         Err(error) => return fail(&error),
     };
     let mut out = std::io::stdout();
+    progress::start();
     let result = runtime.block_on(run(arguments, &mut Screen::standard(&mut out)));
+    progress::stop();
     // A pending DNS lookup would otherwise delay the exit.
     runtime.shutdown_background();
     match result {

@@ -16,7 +16,7 @@ use crate::{
     connect::Observation,
     doctor::{self, Environment, Finding, Severity},
     output::{
-        tables::Style,
+        Style, Text,
         units::{ago, size},
     },
     report::{ClusterReport, Health},
@@ -89,6 +89,11 @@ impl Overview {
             backups.and_then(|backups| backups.stored().into_iter().rfind(|it| !it.artifact.corrupt_alarm));
         let window = backups.and_then(|backups| backups.windows().max_by_key(|window| &window.to));
         let expiry = environment.next_expiry();
+        let recorded = observed.cluster.status_or_default();
+        let reported =
+            recorded.db_size_bytes.filter(|_| report.is_reported).zip(s.and_then(|s| s.members.first()));
+        let reported =
+            reported.map(|(used, m)| Quota { used_bytes: used.unsigned_abs(), quota_bytes: m.quota() });
         let mut overview = Self {
             report,
             running_versions: s
@@ -99,7 +104,7 @@ impl Overview {
             updated: s.map_or(0, updated_members),
             reconcile_paused: observed.cluster.is_reconcile_paused(),
             rolled_back: s.is_some_and(|s| s.rollback().is_some()),
-            quota: quotas.max_by_key(Quota::percent),
+            quota: quotas.max_by_key(Quota::percent).or(reported),
             last_backup: last
                 .map(|it| LastBackup { snapshot: it.object.name_any(), taken_at: show_time(it.time) }),
             window: window
@@ -181,18 +186,17 @@ impl Overview {
     }
 
     /// The lines, the root cause in full, and one line for each other finding.
-    pub(crate) fn text(&self, style: Style) -> String {
-        let mut text = String::new();
+    pub(crate) fn text(&self, style: Style) -> Text {
+        let mut text = Text::default();
         for (label, line) in &self.lines {
-            let _ = writeln!(text, "{label:13}{line}");
+            let _ = writeln!(text, "{label:13}{}", style.wrap(line, 13));
         }
         // The line about backups says that there is none.
         let is_new = |finding: &&Finding| finding.reason != Reason::NoBackup || self.last_backup.is_some();
         for (n, finding) in self.findings.iter().filter(is_new).enumerate() {
             let is_full = n == 0 && finding.severity > Severity::Hint;
-            let gap = if n == 0 { "\n" } else { "" };
-            let _ =
-                write!(text, "{gap}{}", if is_full { finding.text(style) } else { finding.headline(style) });
+            text.push(if n == 0 { "\n" } else { "" });
+            text.push(if is_full { finding.text(style) } else { finding.headline(style) });
         }
         text
     }

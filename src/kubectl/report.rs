@@ -1,7 +1,7 @@
 //! [`ClusterReport`]: the health of a cluster and its members, derived from an observation. It is what `-o json` prints, so
 //! field names and enum values are a released interface.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, labels, pods::is_ready};
+use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, conditions, labels, pods::is_ready};
 use etcd_operator_core::{
     etcd::{MemberStatus, quorum},
     ids::MemberId,
@@ -51,8 +51,9 @@ pub(crate) enum Role {
 pub(crate) struct ClusterReport {
     pub(crate) namespace: String,
     pub(crate) name: String,
-    /// As probed from this machine.
     pub(crate) health: Health,
+    /// Whether the members are unreachable from here, so that the health is what the operator reports.
+    pub(crate) is_reported: bool,
     /// Voters that serve. None if the members are unreachable from here.
     pub(crate) serving: Option<usize>,
     /// From the spec.
@@ -92,6 +93,8 @@ pub(crate) struct MemberReport {
     pub(crate) node: Option<String>,
     pub(crate) restarts: i32,
     pub(crate) etcd: Option<EtcdReport>,
+    #[serde(skip)]
+    pub(crate) version: Option<String>,
 }
 
 /// A member's response to Status.
@@ -121,6 +124,7 @@ impl ClusterReport {
             namespace: observed.cluster.namespace().unwrap_or_default(),
             name: observed.cluster.name_any(),
             health,
+            is_reported: false,
             serving: (health != Health::Unknown).then_some(serving),
             replicas: observed.cluster.spec.replicas,
             version: observed.cluster.spec.version.clone(),
@@ -128,6 +132,33 @@ impl ClusterReport {
             conditions: status.conditions.iter().map(condition).collect(),
             members,
         }
+    }
+
+    /// For a user who cannot reach the members, as a tenant cannot: a member serves if both its Pod and its EtcdMember are Ready.
+    pub(crate) fn or_as_reported(mut self, observed: &Observation) -> Self {
+        let status = observed.cluster.status_or_default();
+        if self.health != Health::Unknown || !conditions::is_true(&status.conditions, conditions::AVAILABLE) {
+            return self;
+        }
+        let mut members = self.members.clone();
+        for (m, object) in
+            members.iter_mut().zip(&observed.members).filter(|(m, _)| m.serves == Serves::Unknown)
+        {
+            let recorded = object.status_or_default();
+            if conditions::is_true(&recorded.conditions, conditions::READY) {
+                (m.serves, m.version) = (Serves::Yes, recorded.version);
+                m.role = if status.leader.as_ref() == Some(&m.name) { Role::Leader } else { Role::Voter };
+            }
+        }
+        let serving = members.iter().filter(|m| m.serves == Serves::Yes).count();
+        if serving > 0 {
+            self.health = health(&observed.cluster, voters(observed), &members);
+            if conditions::is_true(&status.conditions, conditions::DEGRADED) {
+                self.health = Health::Degraded;
+            }
+            (self.serving, self.members, self.is_reported) = (Some(serving), members, true);
+        }
+        self
     }
 
     /// The same, with commands in the operator's messages that can be pasted.
@@ -196,6 +227,7 @@ fn member(member: &EtcdMember, observed: &Observation) -> MemberReport {
         pod: pod.map_or_else(|| "none".to_owned(), pod_state),
         node: pod.and_then(|p| p.spec.as_ref()?.node_name.clone()),
         restarts: pod.map_or(0, restarts),
+        version: status.and_then(|s| s.version).map(|version| version.to_string()),
         etcd: status.map(|s| etcd_report(s, furthest.unwrap_or(0))),
         name,
     }

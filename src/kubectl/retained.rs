@@ -56,7 +56,11 @@ pub(crate) async fn find(
     namespace: Option<&str>,
     cluster: Option<&str>,
 ) -> Result<Vec<Volume>, Failure> {
-    let ours = format!("{}={},{}", labels::MANAGED_BY, labels::MANAGED_BY_VALUE, labels::CLUSTER);
+    let of_cluster = cluster
+        .filter(|name| names::check_cluster_name(name).is_ok())
+        .map(|name| format!("={name}"))
+        .unwrap_or_default();
+    let ours = format!("{}={},{}{of_cluster}", labels::MANAGED_BY, labels::MANAGED_BY_VALUE, labels::CLUSTER);
     let mut claims: Vec<PersistentVolumeClaim> =
         all(kubernetes, namespace, &ListParams::default().labels(&ours)).await?;
     claims.retain(|claim| {

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use etcd_operator_kubectl::Failure;
+use etcd_operator_kubectl::interrupt;
 use etcd_operator_migrate::{Arguments, run};
 
 fn main() -> ExitCode {
@@ -20,15 +20,11 @@ fn main() -> ExitCode {
         }
     };
     let mut out = std::io::stdout();
-    let result = runtime.block_on(async {
-        tokio::select! {
-            result = run(arguments, &mut out) => result,
-            // The next run continues an interrupted migration. An interrupted backup leaves no file.
-            Ok(()) = tokio::signal::ctrl_c() => {
-                Err(Failure::refused("interrupted. The members keep running, but no operator repairs them. If root's password was being set, authentication may be disabled. Run this again, or add --rollback"))
-            }
-        }
-    });
+    interrupt::set_farewell(
+        "\nerror: interrupted. The members keep running, but no operator repairs them. If root's password was being set, \
+         authentication may be disabled. Run this again, or add --rollback\n",
+    );
+    let result = runtime.block_on(run(arguments, &mut out));
     // A pending DNS lookup would otherwise delay the exit.
     runtime.shutdown_background();
     match result {

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{ClusterArg, Format, WaitArgs};
+use super::{ClusterArg, Format, TimeoutArg, WaitArgs};
 
 /// What to do with backups.
 #[derive(Subcommand, Debug)]
 pub enum BackupAction {
-    /// Create an EtcdSnapshotSchedule, which takes a compressed snapshot now and every six hours
+    /// Create an EtcdSnapshotSchedule, which takes a compressed snapshot now and every six hours. Waits for the first
     Schedule(ScheduleArgs),
     /// Take a snapshot to the store of the cluster's schedule, and wait for it
     Now(NowArgs),
@@ -98,6 +98,9 @@ pub struct ScheduleArgs {
     /// Print the manifest instead of creating it
     #[arg(long)]
     pub dry_run: bool,
+    /// The limit.
+    #[command(flatten)]
+    pub limit: TimeoutArg,
 }
 
 /// The arguments of `backup now`.

@@ -4,6 +4,7 @@
 
 pub(crate) mod backup;
 mod cluster_names;
+mod help;
 pub(crate) mod restore;
 
 use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf, time::Duration};
@@ -18,7 +19,7 @@ use crate::connect::GlobalFlags;
 ///
 /// CLUSTER is the name of an EtcdCluster, also as NAMESPACE/NAME or etcdcluster/NAME. You can leave it out if the namespace has only one.
 #[derive(Parser, Debug)]
-#[command(name = "kubectl-etcd", bin_name = "kubectl etcd", version)]
+#[command(name = "kubectl-etcd", bin_name = "kubectl etcd", version, help_template = help::template(), max_term_width = 100)]
 pub struct Arguments {
     /// The flags of every command.
     #[command(flatten)]
@@ -150,19 +151,20 @@ pub enum Command {
         to: Option<String>,
     },
     /// Transfer leadership away from the Pod of --pod
+    #[command(hide = true)]
     ForfeitLeadership,
     /// Pause reconciliation: the operator stops changing and repairing the cluster. etcd keeps serving
     Pause(ClusterArg),
     /// Resume reconciliation of a paused cluster
     Resume(ClusterArg),
-    /// Start a rolling restart: the operator restarts one member at a time, the leader last
+    /// Request a rolling restart: one member at a time, the leader last. Returns at once. Follow with wait
     Restart(ClusterArg),
-    /// Replace a member and delete its volume. A healthy member is removed after its replacement is a voter
+    /// Request the replacement of a member, which deletes its volume. Returns at once. Follow with wait
     ReplaceMember {
         /// Name of the EtcdMember.
         member: String,
     },
-    /// Recover from one member after a permanent quorum loss. Shows what will be lost, then asks for confirmation
+    /// Recover from one member after a permanent quorum loss. Shows what will be lost, asks, and waits
     Recover(RecoverArgs),
     /// Start your shell with etcdctl set up for a cluster
     Shell(ClusterArg),
@@ -176,10 +178,12 @@ pub enum Command {
         program: Vec<OsString>,
     },
     /// Have the operator replace the member of --pod. Its volume is deleted
-    Leave,
-    /// Have the operator replace the member with this ID and delete its volume, or remove it from etcd if it has no EtcdMember
+    #[command(hide = true)]
+    Leave(TimeoutArg),
+    /// Remove a member from etcd by its ID. If it has an EtcdMember, the operator replaces it and deletes its volume
     RemoveMember(RemoveMemberArgs),
     /// Explain how to add a member. Only the operator adds members
+    #[command(hide = true)]
     AddMember {
         /// Peer URL.
         #[arg(value_name = "PEER URL")]
@@ -244,12 +248,20 @@ pub struct ViewArgs {
 /// The arguments of a command that waits.
 #[derive(Args, Debug, Clone)]
 pub struct WaitArgs {
-    /// Stop waiting after this time, such as 90s or 2h. What is under way continues
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
-    pub timeout: Duration,
+    /// The limit.
+    #[command(flatten)]
+    pub limit: TimeoutArg,
     /// Output format. With json or yaml, progress goes to stderr
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,
+}
+
+/// How long a command waits for the operator.
+#[derive(Args, Debug, Clone, Copy)]
+pub struct TimeoutArg {
+    /// Stop waiting after this time, such as 90s or 2h. What is under way continues. 0 does not wait
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
+    pub timeout: Duration,
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
@@ -288,6 +300,9 @@ pub struct RecoverArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
+    /// The limit.
+    #[command(flatten)]
+    pub limit: TimeoutArg,
 }
 
 /// The arguments of `remove-member`.
@@ -302,6 +317,9 @@ pub struct RemoveMemberArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
+    /// The limit.
+    #[command(flatten)]
+    pub limit: TimeoutArg,
 }
 
 /// An output format.

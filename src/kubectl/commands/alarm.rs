@@ -36,12 +36,11 @@ pub(super) async fn run(
         }
         AlarmAction::List { .. } => return screen.write(&go_plugin::alarms(&alarms)),
     };
+    let mut corrupted = Vec::new();
     for alarm in alarms {
         let member = member_name(&selection.members, alarm.member);
         if alarm.kind == Alarm::Corrupt.as_str() && !corrupt && selection.pod.is_none() {
-            screen.println(format!(
-                "CORRUPT on {member} was not disarmed. Save the member whose data differs with snapshot save --pod, and replace that member, which destroys its data. Then disarm with --corrupt"
-            ))?;
+            corrupted.push(member);
             continue;
         }
         selection.connection.etcd.disarm(&target, &alarm, TIMEOUT).await?;
@@ -49,5 +48,11 @@ pub(super) async fn run(
             screen.println(format!("{} on {member} is disarmed", alarm.kind))?;
         }
     }
-    Ok(())
+    if corrupted.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::refused(format!(
+        "CORRUPT on {} was not disarmed. Save the member whose data differs with snapshot save --pod, and replace that member, which destroys its data. Then disarm with --corrupt",
+        corrupted.join(", ")
+    )))
 }

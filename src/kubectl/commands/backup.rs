@@ -15,10 +15,11 @@ use std::{
 use etcd_operator_backup::{Catalog, Settings};
 use k8s_openapi::jiff::Timestamp;
 
-use super::{Failure, Screen, Value, render};
+use super::{Failure, Screen, Value, progress, render};
 use crate::{
     args::{Format, backup::BackupAction},
     connect::Session,
+    interrupt::Scratch,
 };
 
 pub(super) async fn run(
@@ -36,25 +37,17 @@ pub(super) async fn run(
             let listing = match folder.as_deref() {
                 Some(folder) if list::is_folder(folder, &options) => {
                     let settings = folder::settings(folder, &options, flags.namespace.as_deref())?;
+                    progress::show("listing the folder");
                     list::Listing::of_folder(&Catalog::read(&settings).await?)
                 }
                 cluster => list::Listing::of_cluster(session.open().await?, cluster).await?,
             };
-            screen.write(&render(&listing.frame(style), output)?)
+            screen.write(render(&listing.frame(style), output)?)
         }
         BackupAction::Export { folder, options, file, at, identity } => {
-            let exported = export(
-                folder::settings(&folder, &options, flags.namespace.as_deref())?,
-                &at,
-                &identity,
-                &file,
-            );
-            let source = tokio::select! {
-                source = exported => source?,
-                // Catch Ctrl-C: a killed process would leave its temporary files, with all the data.
-                Ok(()) = tokio::signal::ctrl_c() => return Err(Failure::refused("interrupted. Nothing was saved")),
-            };
-            screen.println(format!("{}: {source}", file.display()))
+            let settings = folder::settings(&folder, &options, flags.namespace.as_deref())?;
+            let source = export(settings, &at, &identity, &file).await?;
+            screen.say(format!("{}: {source}", file.display()))
         }
     }
 }
@@ -74,6 +67,7 @@ async fn export(
     let mut keys = Vec::new();
     for path in identities {
         let read = if path.as_os_str() == "-" {
+            progress::show("reading the keys from standard input");
             io::stdin().read_to_end(&mut keys)
         } else {
             File::open(path).and_then(|mut file| file.read_to_end(&mut keys))
@@ -84,13 +78,9 @@ async fn export(
     let names: Vec<_> = identities.iter().map(|path| path.to_string_lossy()).collect();
     settings.set("AGE_IDENTITIES", names.join(", "));
     settings.set("AGE_IDENTITIES_TEXT", &*String::from_utf8_lossy(&keys));
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut scratch = tempfile::Builder::new();
-    #[cfg(unix)]
-    scratch.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let scratch = scratch.prefix(".export-").tempdir_in(directory).map_err(Failure::file(directory))?;
-    // Only its owner can read such a file.
-    let part = tempfile::NamedTempFile::new_in(&scratch).map_err(Failure::file(directory))?;
+    let scratch = Scratch::beside(path)?;
+    let part = scratch.file()?;
+    progress::show("reading the backup");
     let source = etcd_operator_backup::export(&settings, target, part.path()).await?;
     part.as_file().sync_all().map_err(Failure::file(path))?;
     part.persist_noclobber(path).map_err(|failed| Failure::file(path)(failed.error))?;

@@ -23,6 +23,7 @@ pub(super) async fn run(
             selection.name()
         ))?;
     }
+    super::progress::show(format!("compacting the history of {}", selection.name()));
     let revision = match selection.connection.etcd.compact(&selection.any_endpoint().await?, TIMEOUT).await {
         Err(EtcdFailure::Refused(Refusal::Compacted)) => {
             return screen.println(format!("{}: the history is compacted already", selection.name()));
@@ -30,7 +31,7 @@ pub(super) async fn run(
         compacted => compacted?,
     };
     let (Some(cluster), None) = (&selection.cluster, &selection.pod) else { return Ok(()) };
-    screen.println(format!(
+    screen.say(format!(
         "{}: compacted the history before revision {revision}. Reclaim the space with {}",
         selection.name(),
         suggest(kubernetes, "etcd defrag", cluster)

@@ -14,7 +14,7 @@ use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
-use super::{ClusterArg, Failure, Kubernetes, Screen, Selection, qualified_name};
+use super::{ClusterArg, Failure, Kubernetes, Screen, Selection, defrag_lease, progress, qualified_name};
 use crate::{
     connect::{Voter, request},
     output::units::size,
@@ -31,11 +31,23 @@ pub(super) async fn run(
     force: bool,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let mut selection = Selection::of(kubernetes, arg.cluster.as_deref()).await?;
-    let Some(cluster) = &selection.cluster else {
+    let selection = Selection::of(kubernetes, arg.cluster.as_deref()).await?;
+    let Some(cluster) = selection.cluster.clone() else {
+        progress::show(format!("defragmenting {}", selection.name()));
         // The Pod belongs to no EtcdCluster, so the other members are unknown.
         return Ok(selection.connection.etcd.defragment(selection.pod_endpoint()?, DEFRAG_TIMEOUT).await?);
     };
+    let work = Box::pin(defragment(kubernetes, &cluster, selection, force, screen));
+    defrag_lease::hold(kubernetes, &cluster, work).await
+}
+
+async fn defragment(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    mut selection: Selection,
+    force: bool,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
     // Checked first: a change in progress is the best explanation for a member that does not serve.
     check_not_progressing(cluster).map_err(Failure::Refused)?;
     let (name, pod) = (qualified_name(cluster), &kubernetes.flags.pod);
@@ -53,7 +65,11 @@ pub(super) async fn run(
         // The operator may have started a change meanwhile, and the leader may have changed.
         check_not_progressing(&kubernetes.cluster(Some(&name)).await?).map_err(Failure::Refused)?;
         let voters = all_voters(&selection).await?;
-        let Some(voter) = voters.iter().find(|v| v.name == member) else { continue };
+        let Some(voter) = voters.iter().find(|v| v.name == member) else {
+            return Err(Failure::refused(format!(
+                "{member} is no longer a voter. It and the remaining members were not defragmented"
+            )));
+        };
         if !force {
             check_room(kubernetes, &selection, voter).await?;
         }
@@ -65,6 +81,7 @@ pub(super) async fn run(
                 screen.println(format!("{member}: leadership transferred to {}", transferee.name))?;
             }
         }
+        progress::show(format!("defragmenting {member}, {}", size(voter.db_size)));
         selection.connection.etcd.defragment(&voter.target, DEFRAG_TIMEOUT).await?;
         let after = wait_until_serving(&selection, voter).await?;
         if pod.is_none() {

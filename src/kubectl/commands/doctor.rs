@@ -53,7 +53,8 @@ pub(super) async fn save(
     let (observed, environment) = doctor::gather(kubernetes, cluster).await?;
     let findings = doctor::findings_for(&kubernetes.flags, &observed, &environment);
     let frame = frame_of(&name, &findings, &environment, screen.style(false));
-    screen.write(&render(&frame, args.output)?)?;
+    screen.write(render(&frame, args.output)?)?;
+    super::progress::show("collecting objects and logs");
     let missing = bundle::save(kubernetes, (&observed, &environment, &findings), path).await?;
     if !args.output.is_data() {
         missing.iter().try_for_each(|why| screen.println(format!("\nNot saved: {why}")))?;

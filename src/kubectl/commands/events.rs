@@ -1,13 +1,16 @@
 //! `kubectl etcd events`: the Events of a cluster, its members, Pods and PVCs, oldest first.
 
-use comfy_table::{Cell, Color};
 use etcd_operator_api::{EtcdCluster, names};
 use k8s_openapi::{api::core::v1::Event, jiff::Timestamp};
 use kube::{ResourceExt as _, api::ListParams};
 use serde::Serialize;
 
-use super::{EXIT_OK, Failure, Frame, Kubernetes, Style, json, tables};
-use crate::{connect::list, events::last_seen, output::units::age};
+use super::{EXIT_OK, Failure, Frame, Kubernetes, Style, Text, json};
+use crate::{
+    connect::list,
+    events::last_seen,
+    output::{self, Cell, Color, units::age},
+};
 
 #[derive(Serialize, Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "camelCase")]
@@ -73,20 +76,36 @@ pub(super) fn rows(events: Vec<Event>, cluster: &str, members: &[String], now: T
     rows
 }
 
-fn table(rows: &[EventRow], style: Style) -> String {
+/// Below this width, each message gets lines of its own.
+const FOUR_COLUMNS: u16 = 120;
+
+fn table(rows: &[EventRow], style: Style) -> Text {
     if rows.is_empty() {
-        return "There are no Events. Kubernetes keeps them for an hour\n".to_owned();
+        return "There are no Events. Kubernetes keeps them for an hour\n".into();
     }
+    let message = |row: &EventRow| match row.count {
+        ..2 => row.message.clone(),
+        count => format!("{} ({count} times)", row.message),
+    };
     let cells = rows.iter().map(|row| {
         let reason = Cell::new(&row.reason);
-        vec![
-            Cell::new(&row.age),
-            if row.warning { reason.fg(Color::Yellow) } else { reason },
-            Cell::new(&row.object),
-            Cell::new(&row.message),
-        ]
+        let reason = if row.warning { reason.fg(Color::Yellow) } else { reason };
+        vec![Cell::new(&row.age), reason, Cell::new(&row.object), Cell::new(message(row))]
     });
-    tables::table(&["AGE", "REASON", "OBJECT", "MESSAGE"], cells, style)
+    if !style.is_narrower_than(FOUR_COLUMNS) {
+        return output::table(&["AGE", "REASON", "OBJECT", "MESSAGE"], cells, style);
+    }
+    let entry = |row: &EventRow| {
+        let reason = if row.warning {
+            style.emphasize(&row.reason, console::Color::Yellow)
+        } else {
+            Text::from(&row.reason)
+        };
+        Text::from(format!("{:5}", row.age))
+            + reason
+            + format!("  {}\n     {}\n", row.object, style.wrap(&message(row), 5))
+    };
+    Text::join(rows.iter().map(entry), "")
 }
 
 #[cfg(test)]

@@ -26,6 +26,6 @@ pub(super) async fn run(kubernetes: &Kubernetes, screen: &mut Screen<'_>) -> Res
     }
     match refused {
         Some(failure) => Err(failure.into()),
-        None => screen.println(format!("{pod} is the only voter, so it stays the leader")),
+        None => Err(Failure::refused(format!("{pod} is the only voter, so it stays the leader"))),
     }
 }

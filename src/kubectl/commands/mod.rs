@@ -6,10 +6,12 @@ mod backup;
 mod compact;
 pub(crate) mod completion;
 mod defrag;
+mod defrag_lease;
 mod doctor;
 mod events;
 mod follow;
 mod forfeit_leadership;
+mod handover;
 mod health;
 mod leave;
 mod man;
@@ -42,7 +44,7 @@ use crate::args::{Arguments, ClusterArg, Command, Format};
 use crate::connect::{
     Kubernetes, Selection, Session, observe, qualified_name, request, with_request_timeout,
 };
-use crate::output::{Screen, tables, tables::Style};
+use crate::output::{Screen, Style, Text, progress, tables};
 use crate::{doctor::OperatorState, failure::Failure, report::ClusterReport};
 
 /// Exit codes. Only `health` and `doctor` use 2 and 3.
@@ -69,7 +71,7 @@ pub async fn run(arguments: Arguments, screen: &mut Screen<'_>) -> Result<u8, Fa
         outcome["error"] = json!(failure.to_string());
     }
     let printed =
-        screen.document(&render(&Frame { text: String::new(), data: outcome, code: EXIT_OK }, format)?);
+        screen.document(render(&Frame { text: Text::default(), data: outcome, code: EXIT_OK }, format)?);
     ended.and_then(|code| printed.map(|()| code))
 }
 
@@ -98,7 +100,9 @@ async fn dispatch(
         Command::Wait { arg, wait } => {
             let kubernetes = open().await?;
             let cluster = kubernetes.cluster(arg.cluster.as_deref()).await?;
-            return Box::pin(wait::run(kubernetes, &cluster, wait.timeout, outcome, screen)).await.map(ok);
+            return Box::pin(wait::run(kubernetes, &cluster, wait.limit.timeout, outcome, screen))
+                .await
+                .map(ok);
         }
         Command::Volumes(args) => (View::Volumes, args),
         Command::Shell(arg) => return shell::run(open().await?, &arg).await,
@@ -127,10 +131,12 @@ async fn dispatch(
         Command::ReplaceMember { member } => {
             return replace_member::run(open().await?, &member, screen).await.map(ok);
         }
-        Command::Recover(args) => return recover::run(open().await?, &args, screen).await.map(ok),
-        Command::Leave => return leave::run(open().await?, screen).await.map(ok),
+        Command::Recover(args) => return Box::pin(recover::run(open().await?, &args, screen)).await.map(ok),
+        Command::Leave(limit) => {
+            return Box::pin(leave::run(open().await?, limit.timeout, screen)).await.map(ok);
+        }
         Command::RemoveMember(args) => {
-            return remove_member::run(open().await?, &args, screen).await.map(ok);
+            return Box::pin(remove_member::run(open().await?, &args, screen)).await.map(ok);
         }
         Command::AddMember { .. } => return Err(Failure::refused(add_member::REFUSAL)),
         Command::Completion { shell } => return completion::run(shell, screen).map(ok),
@@ -142,24 +148,27 @@ async fn dispatch(
 
 /// The output of one run of a read-only command.
 struct Frame {
-    text: String,
+    text: Text,
     /// For `-o json` and `-o yaml`.
     data: Value,
     code: u8,
 }
 
-fn render(frame: &Frame, format: Format) -> Result<String, Failure> {
+fn render(frame: &Frame, format: Format) -> Result<Text, Failure> {
     let failed = |why: &dyn std::error::Error| Failure::refused(format!("cannot format the output: {why}"));
     match format {
         Format::Table | Format::Wide => Ok(frame.text.clone()),
-        Format::Json => Ok(serde_json::to_string_pretty(&frame.data).map_err(|e| failed(&e))? + "\n"),
-        Format::Yaml => serde_yaml_ng::to_string(&frame.data).map_err(|e| failed(&e)),
+        Format::Json => {
+            Ok(Text::from(serde_json::to_string_pretty(&frame.data).map_err(|e| failed(&e))?) + "\n")
+        }
+        Format::Yaml => serde_yaml_ng::to_string(&frame.data).map(Text::from).map_err(|e| failed(&e)),
     }
 }
 
 /// The report of a cluster. With --pod it lists only that member.
 async fn report(kubernetes: &Kubernetes, cluster: EtcdCluster) -> Result<ClusterReport, Failure> {
-    let mut report = ClusterReport::of(&observe(kubernetes, cluster).await?).qualified(&kubernetes.flags);
+    let observed = observe(kubernetes, cluster).await?;
+    let mut report = ClusterReport::of(&observed).or_as_reported(&observed).qualified(&kubernetes.flags);
     report.members.retain(|m| kubernetes.flags.pod.as_ref().is_none_or(|pod| m.name == *pod));
     Ok(report)
 }
@@ -179,18 +188,9 @@ async fn annotate(
     Ok(qualified_name(cluster))
 }
 
-/// `kubectl VERB NAME`, with the flags that select the cluster's namespace and context.
+/// `kubectl VERB NAME` in backticks, with the flags that select the cluster's namespace and context.
 fn suggest(kubernetes: &Kubernetes, verb: &str, cluster: &EtcdCluster) -> String {
-    kubernetes.qualify(&format!("kubectl {verb} {}", cluster.name_any()))
-}
-
-async fn warn_if_no_operator(kubernetes: &Kubernetes, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    // The user may lack RBAC permission to list Leases. The command has succeeded all the same.
-    let Ok(OperatorState::Down(_)) = OperatorState::read(kubernetes).await else { return Ok(()) };
-    screen.println(
-        kubernetes
-            .qualify("No operator is running, so nothing happens until one starts. Run kubectl etcd doctor"),
-    )
+    kubernetes.qualify(&format!("`kubectl {verb} {}`", cluster.name_any()))
 }
 
 /// The value of --pod, for a command that requires it.

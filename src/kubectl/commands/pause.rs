@@ -11,7 +11,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let cluster = kubernetes.cluster(arg.cluster.as_deref()).await?;
     let name = annotate(kubernetes, &cluster, labels::RECONCILE_PAUSED, Some("true")).await?;
-    screen.println(format!(
+    screen.say(format!(
         "{name}: reconciliation is paused. The operator changes and repairs nothing, and etcd keeps serving. Resume with {}",
         suggest(kubernetes, "etcd resume", &cluster)
     ))

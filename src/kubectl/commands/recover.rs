@@ -1,13 +1,22 @@
-//! `kubectl etcd recover`: shows what each member holds, asks for confirmation, and annotates the cluster.
+//! `kubectl etcd recover`: shows what each member holds, asks for confirmation, annotates the cluster, and follows
+//! the recovery.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, time::Duration};
 
-use etcd_operator_api::{EtcdMember, StorageMedium, labels, names};
-use etcd_operator_core::{etcd::quorum, topics::recovery::quorum_loss::ALLOW_OLD_REVISION};
+use etcd_operator_api::{EtcdCluster, EtcdMember, RecoveryPhase, StorageMedium, conditions, labels, names};
+use etcd_operator_core::{
+    etcd::quorum,
+    topics::recovery::quorum_loss::{ALLOW_OLD_REVISION, allows_old_revision},
+};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
-use super::{Failure, Kubernetes, Screen, annotate, observe, suggest, tables, warn_if_no_operator};
+use super::{
+    Failure, Kubernetes, Screen, annotate,
+    follow::{End, PATIENCE, Step},
+    handover::{self, Work},
+    observe, progress, qualified_name, tables, wait,
+};
 use crate::args::RecoverArgs;
 use crate::report::{ClusterReport, MemberReport, Role, Serves};
 
@@ -17,15 +26,21 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let cluster = kubernetes.cluster(args.arg.cluster.as_deref()).await?;
+    handover::check(kubernetes, &cluster, Work::Data, screen).await?;
+    progress::show(format!("waiting for the members of {}", qualified_name(&cluster)));
     let observed = observe(kubernetes, cluster.clone()).await?;
     let report = ClusterReport::of(&observed);
     let survivor = survivor(&report, args.from.as_deref()).map_err(Failure::Refused)?;
-    screen.println(tables::status(&report, None, screen.style(true)))?;
+    screen.println(tables::status(
+        &report,
+        None,
+        screen.style(!screen.style(false).is_narrower_than(120)),
+    ))?;
     let claims = report.members.iter().map(|m| names::pvc(&m.name)).collect();
     // The command needs no right to list PVCs. Without it, any member may still have its volume.
     let claims = kubernetes.named::<PersistentVolumeClaim>(&report.namespace, &report.name, claims).await;
     let gone = claims.map(|claims| without_volume(&observed.members, &claims)).unwrap_or_default();
-    screen.println(losses(&report, survivor, &gone))?;
+    screen.say(losses(&report, survivor, &gone))?;
     if !args.yes {
         screen.confirm(&format!(
             "Recover {}/{} in context {} from {} alone?",
@@ -38,13 +53,80 @@ pub(super) async fn run(
     let words = [args.force.then_some("force"), args.allow_old_revision.then_some(ALLOW_OLD_REVISION)];
     let words = Vec::from_iter(std::iter::once(survivor.name.as_str()).chain(words.into_iter().flatten()));
     let request = request(&words.join(" "), &last.collect::<Vec<_>>());
+    screen.outlive_reader();
     let name = annotate(kubernetes, &cluster, labels::RECOVER_FROM, Some(&request)).await?;
-    screen.println(format!(
-        "{name}: recovery from {} is requested. If the operator refuses, the condition SpecWarnings says why. Follow with {} --watch",
-        survivor.name,
-        suggest(kubernetes, "etcd status", &cluster)
-    ))?;
-    warn_if_no_operator(kubernetes, screen).await
+    screen.say(format!("{name}: recovery from {} is requested. Ctrl-C does not stop it", survivor.name))?;
+    let step = async || {
+        let cluster = wait::current(kubernetes, &cluster).await?;
+        match recovery_step(&cluster, &request) {
+            Some(step) => Ok(step),
+            None => Ok(match wait::read_step(kubernetes, &cluster).await? {
+                Step::Waits(text) => Step::Waits(format!("etcd serves again, {text}")),
+                step => step,
+            }),
+        }
+    };
+    let changes = wait::member_changes(kubernetes, &cluster);
+    match handover::await_end(kubernetes, changes, args.limit.timeout, screen, step).await? {
+        None | Some(End::Done) => Ok(()),
+        Some(End::Blocked(why) | End::TimedOut(why)) => {
+            Err(Failure::refused(format!("{why}\n{}", give_up(kubernetes, &cluster, &request).await?)))
+        }
+    }
+}
+
+/// None once the survivor serves.
+fn recovery_step(cluster: &EtcdCluster, request: &str) -> Option<Step> {
+    let status = cluster.status_or_default();
+    let failed = |why: String| Some(Step::Blocked(why, Duration::ZERO));
+    if let Some(refused) = status.refused_recovery.filter(|refused| refused.request == request) {
+        return failed(format!("the operator refuses the recovery: {}", refused.why));
+    }
+    let recovery = status.recovery.filter(|recovery| recovery.request == request);
+    let seen = status.recovery_request.filter(|seen| seen.id == request);
+    let said = conditions::find(&status.conditions, conditions::PROGRESSING).map(|it| it.message.clone());
+    if let Some(why) = seen.as_ref().and_then(|seen| seen.expired.clone()) {
+        return failed(format!("the request has expired: {why}"));
+    }
+    let is_set = cluster.annotations().get(labels::RECOVER_FROM).is_some_and(|value| value == request);
+    match recovery {
+        Some(recovery) if recovery.phase == RecoveryPhase::Recovered => None,
+        Some(recovery) if recovery.phase == RecoveryPhase::Cancelled => {
+            failed("the recovery was cancelled".to_owned())
+        }
+        Some(recovery) if recovery.revision_not_raised.is_some() && !allows_old_revision(request) => {
+            Some(Step::Blocked(said.unwrap_or_default(), PATIENCE))
+        }
+        Some(_) => Some(Step::Waits(said.unwrap_or_default())),
+        None if !is_set => {
+            failed("something else has removed or changed the annotation recover-from".to_owned())
+        }
+        None if seen.is_some_and(|seen| seen.blocked_since.is_some()) => {
+            Some(Step::Blocked(said.unwrap_or_default(), PATIENCE))
+        }
+        None => Some(Step::Unread("the request".to_owned())),
+    }
+}
+
+/// Withdraws a request that has not begun, so that it cannot act later. Returns what became of it.
+async fn give_up(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    request: &str,
+) -> Result<&'static str, Failure> {
+    let cluster = wait::current(kubernetes, cluster).await?;
+    let recovery = cluster.status_or_default().recovery.filter(|recovery| recovery.request == request);
+    match recovery.map(|recovery| recovery.phase) {
+        Some(RecoveryPhase::Recovered) => {
+            return Ok("The recovery has ended, but the cluster is not back at full size");
+        }
+        Some(RecoveryPhase::Cancelled) | None => {}
+        Some(_) => return Ok("The recovery continues"),
+    }
+    if cluster.annotations().get(labels::RECOVER_FROM).is_some_and(|value| value == request) {
+        annotate(kubernetes, &cluster, labels::RECOVER_FROM, None).await?;
+    }
+    Ok("The request is withdrawn, and the data is unchanged")
 }
 
 /// A value for the annotation that differs from the previous ones: the operator considers each value only once.
@@ -115,7 +197,7 @@ fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> S
             }
             _ => "does not respond, so it may have newer entries".to_owned(),
         };
-        let _ = write!(text, "\n  {}: {fate}", other.name);
+        let _ = write!(text, "\n- {}: {fate}", other.name);
     }
     let voters = report.voters().count();
     let (needed, left) =
@@ -139,6 +221,7 @@ fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> S
 #[cfg(test)]
 mod tests {
     use etcd_operator_core::etcd::EtcdFailure;
+    use serde_json::json;
 
     use super::*;
     use crate::fixtures::{MEMBERS, healthy};
@@ -180,6 +263,29 @@ mod tests {
         report.members[1].etcd = None;
         let text = losses(&report, &report.members[2], &gone);
         assert!(!text.contains("wait for") && !text.contains("may have newer"), "{text}");
+    }
+
+    #[test]
+    fn a_recovery_is_done_only_when_the_survivor_serves_and_a_refusal_fails_at_once() {
+        let step = |status: serde_json::Value| {
+            let mut cluster = healthy().cluster;
+            cluster.annotations_mut().insert(labels::RECOVER_FROM.to_owned(), "a".to_owned());
+            cluster.status = serde_json::from_value(status).unwrap();
+            recovery_step(&cluster, "a")
+        };
+        let at = |request: &str, phase: &str| {
+            step(
+                json!({"recovery": {"request": request, "survivor": "a", "phase": phase, "begun": "2026-01-01T00:00:00Z"}}),
+            )
+        };
+        assert!(matches!(at("an earlier one", "Recovered"), Some(Step::Unread(_))));
+        for phase in ["Fencing", "Rewriting", "Returning"] {
+            assert!(matches!(at("a", phase), Some(Step::Waits(_))), "{phase}");
+        }
+        assert_eq!(at("a", "Recovered"), None);
+        assert!(matches!(at("a", "Cancelled"), Some(Step::Blocked(_, Duration::ZERO))));
+        let refused = step(json!({"refusedRecovery": {"request": "a", "why": "b is ahead"}}));
+        assert!(matches!(refused, Some(Step::Blocked(why, Duration::ZERO)) if why.ends_with("b is ahead")));
     }
 
     #[test]

@@ -2,7 +2,10 @@
 //! etcd directly. So is every member with --without-operator, provided that no operator runs.
 
 use etcd_operator_api::EtcdMember;
-use etcd_operator_core::ids::{MemberId, PeerUrl};
+use etcd_operator_core::{
+    etcd::ListedMember,
+    ids::{MemberId, PeerUrl},
+};
 use etcd_operator_etcd::{EtcdReads as _, EtcdWrites as _};
 use kube::ResourceExt as _;
 
@@ -27,12 +30,14 @@ pub(super) async fn run(
         Some(cluster) => kubernetes.members(cluster).await?,
         None => Vec::new(),
     };
-    let is_listed = |m: &&EtcdMember| {
-        let recorded = m.status.as_ref().and_then(|s| s.member_id.as_deref()?.parse().ok());
-        recorded == Some(id) || listed.peer_urls.iter().any(|url| url.host_label() == m.name_any())
-    };
-    let question = match members.iter().find(is_listed).map(|member| member.name_any()) {
-        Some(name) if !args.without_operator => return replace_member::run(kubernetes, &name, screen).await,
+    let question = match members
+        .iter()
+        .find(|member| is_member(member, listed))
+        .map(|member| member.name_any())
+    {
+        Some(name) if !args.without_operator => {
+            return replace_member::run_to_end(kubernetes, &name, args.limit.timeout, screen).await;
+        }
         Some(name) => {
             may_bypass(&OperatorState::read(kubernetes).await?).map_err(Failure::refused)?;
             format!("No operator is running. Remove {name} from etcd permanently, without a replacement?")
@@ -50,6 +55,14 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// The peer URL counts only until an ID is recorded. Another ID at that URL was added by hand, and stops the operator.
+fn is_member(member: &EtcdMember, listed: &ListedMember) -> bool {
+    match member.status_or_default().member_id.and_then(|id| id.parse::<MemberId>().ok()) {
+        Some(recorded) => recorded == listed.id,
+        None => listed.peer_urls.iter().any(|url| url.host_label() == member.name_any()),
+    }
+}
+
 /// The plugin may change the membership itself only if the operator is known to be down.
 fn may_bypass(operator: &OperatorState) -> Result<(), &'static str> {
     match operator {
@@ -63,6 +76,18 @@ fn may_bypass(operator: &OperatorState) -> Result<(), &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_was_added_again_by_hand_is_not_the_one_of_its_etcd_member() {
+        let observed = crate::fixtures::healthy();
+        let (mut member, mut listed) =
+            (observed.members[0].clone(), observed.list.unwrap().members.remove(0));
+        assert!(is_member(&member, &listed));
+        listed.id = MemberId(0xbad);
+        assert!(!is_member(&member, &listed));
+        member.status = None;
+        assert!(is_member(&member, &listed));
+    }
 
     #[test]
     fn an_operator_that_may_be_running_is_not_bypassed() {

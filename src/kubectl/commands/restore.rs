@@ -10,8 +10,12 @@ use etcd_operator_api::EtcdCluster;
 use k8s_openapi::jiff::Timestamp;
 use kube::{ResourceExt as _, api::PostParams};
 
-use super::{Failure, Kubernetes, Screen, Value, json, request, wait};
-use crate::{args::restore::RestoreArgs, backups::Backups, output::tables::wrapped};
+use super::{
+    Failure, Kubernetes, Screen, Value,
+    handover::{self, Work},
+    json, request, wait,
+};
+use crate::{args::restore::RestoreArgs, backups::Backups};
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -71,7 +75,8 @@ pub(super) async fn run(
     plan.extend(
         removal.map(|it| ("first", format!("remove the last request, or an apply mixes both: {it}"))),
     );
-    let lines = plan.iter().map(|(label, text)| format!("  {label:7}{}\n", wrapped(text, 9)));
+    let style = screen.style(false);
+    let lines = plan.iter().map(|(label, text)| format!("  {label:7}{}\n", style.wrap(text, 9)));
     let plan = format!("{title}\n{}", String::from_iter(lines));
     if args.dry_run && args.wait.output.is_data() {
         *outcome = json!(wanted);
@@ -88,9 +93,10 @@ pub(super) async fn run(
         let params = PostParams { dry_run, ..PostParams::default() };
         request("creating the EtcdCluster", api.create(&params, &wanted)).await
     };
-    if args.into.is_some() {
+    match cluster.as_ref().filter(|_| args.in_place) {
+        Some(cluster) => handover::check(kubernetes, cluster, Work::Data, screen).await?,
         // A name that is taken is refused before the question.
-        create(true).await?;
+        None => drop(futures::try_join!(handover::check_operator(kubernetes), create(true))?),
     }
     screen.write(&plan)?;
     if !args.yes {
@@ -98,11 +104,15 @@ pub(super) async fn run(
     }
     match cluster.filter(|_| args.into.is_none()) {
         Some(cluster) => {
-            in_place::run(kubernetes, &cluster, &wanted, args.wait.timeout, outcome, screen).await
+            in_place::run(kubernetes, &cluster, &wanted, args.wait.limit.timeout, outcome, screen).await
         }
         None => {
             let new = create(false).await?;
-            match wait::run(kubernetes, &new, args.wait.timeout, outcome, screen).await {
+            if args.wait.limit.timeout.is_zero() {
+                outcome["ready"] = json!(false);
+                return handover::say_not_awaited(screen);
+            }
+            match wait::run(kubernetes, &new, args.wait.limit.timeout, outcome, screen).await {
                 Err(failure) if !failure.is_closed_pipe() => Err(Failure::Refused(format!(
                     "{failure}. The operator keeps trying. To give up, run kubectl delete etcdcluster {}",
                     new.name_any()

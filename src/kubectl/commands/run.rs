@@ -11,7 +11,11 @@ use etcd_operator_etcd::{Handshake, Stream, Tunnel};
 use tokio::process::Command;
 
 use super::{ClusterArg, Failure, Kubernetes, Selection};
-use crate::connect::listeners::{self, Listener};
+use crate::{
+    connect::listeners::{self, Listener},
+    interrupt::{self, Scratch},
+    output::progress,
+};
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -37,7 +41,7 @@ pub(super) async fn start(selection: &Selection, program: &[OsString]) -> Result
             selection.name()
         )));
     }
-    let folder = listeners::folder().map_err(|e| Failure::refused(format!("no temporary folder: {e}")))?;
+    let folder = Scratch::new()?;
     let (listeners, variables) =
         listeners::bind(folder.path(), &members).await.map_err(Failure::file(folder.path()))?;
     for (listener, target) in std::iter::zip(listeners, targets) {
@@ -57,15 +61,13 @@ pub(super) async fn start(selection: &Selection, program: &[OsString]) -> Result
     command.envs(variables);
     command.envs(timeouts(arguments));
     command.envs(selection.connection.variables.iter().cloned());
-    // Ctrl-C is meant for the program. This process exits after the program, to remove the folder.
-    let mut child = command.spawn().map_err(|e| no_program(name, &e))?;
-    let status = loop {
-        tokio::select! {
-            status = child.wait() => break status?,
-            _ = tokio::signal::ctrl_c() => {}
-        }
-    };
-    Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
+    progress::stop();
+    let status = interrupt::run_child(&mut command).await.map_err(|e| no_program(name, &e))?;
+    let code = status.code();
+    // As a shell reports a program that a signal has ended.
+    #[cfg(unix)]
+    let code = code.or(std::os::unix::process::ExitStatusExt::signal(&status).map(|signal| 128 + signal));
+    Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
 
 /// Longer timeouts for etcdctl. Those set by its arguments are left out: etcdctl refuses a flag together with its variable.

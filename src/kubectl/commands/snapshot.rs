@@ -3,18 +3,21 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _, Seek as _, Write as _},
+    io::{Read as _, Seek as _, Write as _},
     path::Path,
     time::Duration,
 };
 
 use etcd_operator_core::{etcd::Alarm, observed::Endpoint};
 use etcd_operator_etcd::{Checksum, Etcd, EtcdReads as _, Snapshot};
-use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{ClusterArg, Failure, Screen, Selection};
 use crate::args::{SnapshotAction, SnapshotArgs};
-use crate::{connect::Session, output::units::size};
+use crate::{
+    connect::Session,
+    interrupt::Scratch,
+    output::{progress, units::size},
+};
 
 pub(super) async fn run(
     session: &Session,
@@ -25,7 +28,7 @@ pub(super) async fn run(
         (Some(SnapshotAction::Status { file }), _) => status(&file, screen),
         (Some(SnapshotAction::Save { file, arg }), _) => {
             let summary = save(session, &arg, &file).await?;
-            screen.println(format!("{}: {summary}", file.display()))
+            screen.say(format!("{}: {summary}", file.display()))
         }
         // Silent, like the Go plugin.
         (None, Some(file)) => save(session, &ClusterArg::default(), &file).await.map(drop),
@@ -57,14 +60,6 @@ fn status(path: &Path, screen: &mut Screen<'_>) -> Result<(), Failure> {
 
 /// Returns a summary for the user.
 pub(super) async fn save(session: &Session, arg: &ClusterArg, path: &Path) -> Result<String, Failure> {
-    tokio::select! {
-        saved = fetch(session, arg, path) => saved,
-        // Catch Ctrl-C: a killed process would leave its temporary file, with all the data.
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::refused("interrupted. Nothing was saved")),
-    }
-}
-
-async fn fetch(session: &Session, arg: &ClusterArg, path: &Path) -> Result<String, Failure> {
     let kubernetes = session.open().await?;
     let selection = Selection::of(kubernetes, arg.cluster.as_deref()).await?;
     let (member, target) = match &session.flags.pod {
@@ -96,9 +91,9 @@ const MAX_RETRIES: u32 = 4;
 /// If the file cannot be written, or the snapshot is incomplete.
 pub async fn save_snapshot(etcd: &Etcd, target: &Endpoint, path: &Path) -> Result<u64, Failure> {
     // Create the file first, to fail before a large transfer.
-    let directory = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let part = tempfile::Builder::new().prefix(".snapshot-").tempfile_in(directory);
-    let mut part = part.map_err(Failure::file(directory))?;
+    let scratch = Scratch::beside(path)?;
+    let mut part = scratch.file()?;
+    progress::show(format!("reading a snapshot from {}", target.member));
     let (mut began, mut left) = (false, MAX_RETRIES);
     let database = loop {
         let received = async {
@@ -117,27 +112,22 @@ pub async fn save_snapshot(etcd: &Etcd, target: &Endpoint, path: &Path) -> Resul
     };
     part.as_file().sync_all().map_err(Failure::file(path))?;
     part.persist(path).map_err(|e| Failure::file(path)(e.error))?;
-    // The rename is durable only after the directory is synced.
-    File::open(directory).and_then(|d| d.sync_all()).map_err(Failure::file(directory))?;
+    // The rename is durable only after the directory is synced. Windows cannot open a directory.
+    if let Some(directory) = scratch.path().parent().filter(|_| cfg!(unix)) {
+        File::open(directory).and_then(|d| d.sync_all()).map_err(Failure::file(directory))?;
+    }
     Ok(database)
 }
 
 /// Writes the stream into the file. Returns the size of the database.
 async fn receive(stream: &mut Snapshot, file: &mut File, path: &Path) -> Result<u64, Failure> {
-    let bar = ProgressBar::no_length().with_style(
-        ProgressStyle::with_template("{wide_bar} {decimal_bytes} of {decimal_total_bytes}, {eta} left")
-            .map_err(|e| io::Error::other(e.to_string()))?,
-    );
-    let mut checksum = Checksum::default();
+    let (mut checksum, mut done) = (Checksum::default(), 0);
     while let Some(chunk) = stream.next().await? {
-        if bar.length().is_none() {
-            bar.set_length(chunk.remaining + chunk.bytes.len() as u64);
-        }
         file.write_all(&chunk.bytes).map_err(Failure::file(path))?;
         checksum.update(&chunk.bytes);
-        bar.inc(chunk.bytes.len() as u64);
+        done += chunk.bytes.len() as u64;
+        progress::advance(done, done + chunk.remaining);
     }
-    bar.finish_and_clear();
     checksum.verify().ok_or_else(|| {
         Failure::refused(
             "the snapshot was corrupted in transit: its checksum is wrong. Nothing was saved. Try again",

@@ -11,12 +11,11 @@ pub(super) async fn frame(
     let (observed, environment) = doctor::gather(kubernetes, cluster).await?;
     let findings = doctor::findings_for(&kubernetes.flags, &observed, &environment);
     let overview = Overview::of(
-        ClusterReport::of(&observed).qualified(&kubernetes.flags),
+        ClusterReport::of(&observed).or_as_reported(&observed).qualified(&kubernetes.flags),
         &observed,
         &environment,
         findings,
     );
-    let text =
-        format!("{}\n{}", tables::status(&overview.report, overview.concern(), style), overview.text(style));
+    let text = tables::status(&overview.report, overview.concern(), style) + "\n" + overview.text(style);
     Ok(Frame { text, data: json!(overview), code: EXIT_OK })
 }

@@ -3,35 +3,37 @@
 
 use std::fs::File;
 
-use comfy_table::Cell;
 use etcd_operator_backup::{PrefixUsage, usage};
 use serde_json::json;
 
-use super::{EXIT_OK, Failure, Frame, Screen, Style, render, snapshot, tables};
+use super::{EXIT_OK, Failure, Frame, Screen, Style, Text, progress, render, snapshot};
 use crate::{
     args::{Format, UsageArgs},
     connect::Session,
-    output::units::size,
+    interrupt::Scratch,
+    output::{Cell, table, units::size},
 };
 
 /// Rows of the table, unless it is wide.
 const ROWS: usize = 20;
 
 pub(super) async fn run(session: &Session, args: &UsageArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let folder = tempfile::tempdir().map_err(Failure::file(&std::env::temp_dir()))?;
+    let folder = Scratch::new()?;
     let path = folder.path().join("snapshot.db");
     snapshot::save(session, &args.arg, &path).await?;
     let file = File::open(&path).map_err(Failure::file(&path))?;
     // The file has all data, and must not outlive a process that is killed.
     drop(folder);
+    progress::show("counting the keys");
     let prefixes = usage(&file, args.depth.get()).map_err(Failure::file(&path))?;
     let database = file.metadata().map_err(Failure::file(&path))?.len();
-    let text = text(&prefixes, database, if args.output == Format::Wide { usize::MAX } else { ROWS });
+    let text = text(&prefixes, database, screen.style(args.output == Format::Wide));
     let frame = Frame { text, data: json!({"databaseBytes": database, "prefixes": prefixes}), code: EXIT_OK };
-    screen.println(render(&frame, args.output)?.trim_end())
+    screen.write(render(&frame, args.output)?)
 }
 
-fn text(prefixes: &[PrefixUsage], database: u64, rows: usize) -> String {
+fn text(prefixes: &[PrefixUsage], database: u64, style: Style) -> Text {
+    let rows = if style.wide { usize::MAX } else { ROWS };
     let row = |u: &PrefixUsage| {
         [
             u.prefix.clone(),
@@ -44,17 +46,18 @@ fn text(prefixes: &[PrefixUsage], database: u64, rows: usize) -> String {
         .into()
     };
     let head = ["PREFIX", "KEYS", "LIVE", "OLD REVISIONS", "HISTORY"];
-    let mut table = tables::table(&head, prefixes.iter().take(rows).map(row), Style::default());
+    let mut table = table(&head, prefixes.iter().take(rows).map(row), style);
     if prefixes.len() > rows {
-        table += &format!("and {} smaller prefixes, which -o wide lists\n", prefixes.len() - rows);
+        table.push(format!("and {} smaller prefixes, which -o wide lists\n", prefixes.len() - rows));
     }
     let (live, history) =
         prefixes.iter().fold((0, 0), |(live, history), u| (live + u.live_bytes, history + u.history_bytes));
-    format!(
-        "{table}\nThe database has {}: {} of live keys, {} of history, and {} of free space and overhead.\nA compaction turns the history into free space, which a defragmentation gives back.",
+    let summary = format!(
+        "The database has {}: {} of live keys, {} of history, and {} of free space and overhead. A compaction turns the history into free space, which a defragmentation gives back.",
         size(database),
         size(live),
         size(history),
         size(database.saturating_sub(live + history)),
-    )
+    );
+    table + "\n" + style.wrap(&summary, 0) + "\n"
 }

@@ -4,15 +4,22 @@ use std::time::Duration;
 
 use etcd_operator_etcd::EtcdReads as _;
 use etcd_operator_kubernetes::client::by_name;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 
-use super::{EXIT_OK, Failure, Frame, Kubernetes, Screen, Selection, Style, json, render, request, tables};
+use super::{
+    EXIT_OK, Failure, Frame, Kubernetes, Screen, Selection, Style, Text, json, progress, render, request,
+    tables,
+};
 use super::{doctor, events, health, members, status, top, volumes};
 use crate::args::{Format, ViewArgs};
-use crate::{output::go_plugin, retained};
+use crate::{connect::qualified_name, output::go_plugin, retained};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How many clusters are probed at once. Each takes a port-forward for each member.
+const CONCURRENT: usize = 16;
 
 /// A read-only command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,26 +40,39 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<u8, Failure> {
     let style = screen.style(args.output == Format::Wide);
-    let mut last = String::new();
+    let first = frame(kubernetes, view, args, style, progress::show).await?;
+    let mut good = render(&first, args.output)?;
+    if !args.watch {
+        return screen.write(good).map(|()| first.code);
+    }
+    progress::stop();
+    let (mut text, mut shown) = (good.clone(), Text::default());
     loop {
-        let (text, code) = match frame(kubernetes, view, args, style).await {
-            Ok(frame) => (render(&frame, args.output)?, frame.code),
-            // An error does not stop a watch: the API server may be back at the next attempt.
-            Err(error) if args.watch && !last.is_empty() => {
-                (format!("{last}\n{}\n", kubernetes.qualify(&error.to_string())), EXIT_OK)
-            }
-            Err(error) => return Err(error),
-        };
-        if !args.watch {
-            return screen.write(&text).map(|()| code);
-        }
-        screen.redraw(&text, &last)?;
-        last = text;
+        screen.redraw(&text, &shown)?;
+        shown = text;
         tokio::time::sleep(WATCH_INTERVAL).await;
+        // An error does not stop a watch: the API server may be back at the next attempt.
+        text = match frame(kubernetes, view, args, style, drop).await {
+            Ok(frame) => {
+                good = render(&frame, args.output)?;
+                good.clone()
+            }
+            Err(error) if screen.is_live() => {
+                good.clone() + format!("\nerror: {}\n", kubernetes.qualify(&error.to_string()))
+            }
+            Err(error) => format!("error: {}\n", kubernetes.qualify(&error.to_string())).into(),
+        };
     }
 }
 
-async fn frame(kubernetes: &Kubernetes, view: View, args: &ViewArgs, style: Style) -> Result<Frame, Failure> {
+/// `step` is told what the frame waits for.
+async fn frame(
+    kubernetes: &Kubernetes,
+    view: View,
+    args: &ViewArgs,
+    style: Style,
+    step: fn(String),
+) -> Result<Frame, Failure> {
     let name = args.arg.cluster.as_deref();
     let (namespace, cluster) = match name {
         Some(name) => Some(kubernetes.locate(name).await?).unzip(),
@@ -66,7 +86,7 @@ async fn frame(kubernetes: &Kubernetes, view: View, args: &ViewArgs, style: Styl
         let found = retained::find(kubernetes, namespace, cluster).await?;
         let text = if found.is_empty() {
             let of = cluster.map(|cluster| format!(" of {cluster}")).unwrap_or_default();
-            format!("There is no retained volume{of} in {scope}\n")
+            format!("There is no retained volume{of} in {scope}\n").into()
         } else {
             volumes::table(&found, style)
         };
@@ -97,29 +117,32 @@ async fn frame(kubernetes: &Kubernetes, view: View, args: &ViewArgs, style: Styl
             }
         }
         let text = kubernetes.qualify(&format!("There is no EtcdCluster in {scope}{}\n", hint().await));
-        return Ok(Frame { text, data: json!([]), code: EXIT_OK });
+        return Ok(Frame { text: text.into(), data: json!([]), code: EXIT_OK });
     }
     if view == View::Status && clusters.len() > 1 {
         return Ok(Frame { text: tables::clusters(&clusters, style), data: json!(clusters), code: EXIT_OK });
     }
-    let mut frames = Vec::new();
-    for cluster in clusters {
-        frames.push(match view {
-            View::Members => members::frame(kubernetes, cluster, style).await?,
-            View::Health => health::frame(kubernetes, cluster, style).await?,
-            View::Top => top::frame(kubernetes, cluster, style).await?,
-            View::Events => events::frame(kubernetes, cluster, style).await?,
-            View::Doctor => doctor::frame(kubernetes, cluster, style).await?,
-            // Volumes has returned above.
-            View::Status | View::Volumes => status::frame(kubernetes, cluster, style).await?,
-        });
-    }
+    step(match &clusters[..] {
+        [only] => format!("waiting for the members of {}", qualified_name(only)),
+        all => format!("waiting for the members of {} clusters", all.len()),
+    });
+    let of_cluster = async |cluster| match view {
+        View::Members => members::frame(kubernetes, cluster, style).await,
+        View::Health => health::frame(kubernetes, cluster, style).await,
+        View::Top => top::frame(kubernetes, cluster, style).await,
+        View::Events => events::frame(kubernetes, cluster, style).await,
+        View::Doctor => doctor::frame(kubernetes, cluster, style).await,
+        // Volumes has returned above.
+        View::Status | View::Volumes => status::frame(kubernetes, cluster, style).await,
+    };
+    let pending = Vec::from_iter(clusters.into_iter().map(|cluster| Box::pin(of_cluster(cluster))));
+    let mut frames: Vec<Frame> = stream::iter(pending).buffered(CONCURRENT).try_collect().await?;
     if frames.len() == 1 {
         return Ok(frames.remove(0));
     }
-    let texts: Vec<&str> = frames.iter().map(|f| f.text.as_str()).collect();
     let code = frames.iter().map(|f| f.code).max().unwrap_or(EXIT_OK);
-    Ok(Frame { text: texts.join("\n"), code, data: frames.iter().map(|f| f.data.clone()).collect() })
+    let (texts, data): (Vec<Text>, Vec<_>) = frames.into_iter().map(|f| (f.text, f.data)).unzip();
+    Ok(Frame { text: Text::join(texts, "\n"), code, data: data.into() })
 }
 
 /// One Pod, in the format of the Go operator's plugin.
@@ -130,5 +153,5 @@ async fn pod_frame(view: View, selection: &Selection) -> Result<Frame, Failure> 
     } else {
         go_plugin::status(&etcd.status(target).await?)
     };
-    Ok(Frame { data: json!(text.lines().collect::<Vec<_>>()), text, code: EXIT_OK })
+    Ok(Frame { data: json!(text.lines().collect::<Vec<_>>()), text: text.into(), code: EXIT_OK })
 }

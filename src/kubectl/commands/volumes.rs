@@ -1,14 +1,15 @@
 //! `kubectl etcd volumes`.
 
-use comfy_table::Cell;
 use k8s_openapi::jiff::Timestamp;
 
-use super::{Kubernetes, Style, tables};
-use crate::output::{tables::or_dash, units::age};
+use super::{Kubernetes, Style, Text};
+use crate::output::{self, Cell, units::age};
 use crate::retained::{self, State, Volume};
 
-pub(super) fn table(volumes: &[Volume], style: Style) -> String {
+pub(super) fn table(volumes: &[Volume], style: Style) -> Text {
     let mut head = vec!["NAMESPACE", "CLUSTER", "PVC", "STATE", "CLUSTER ID", "VERSION", "SIZE", "AGE"];
+    let has_id = style.wide || !style.is_narrower_than(100);
+    head.retain(|column| has_id || *column != "CLUSTER ID");
     if style.wide {
         head.extend(["STORAGECLASS", "PV"]);
     }
@@ -19,29 +20,35 @@ pub(super) fn table(volumes: &[Volume], style: Style) -> String {
             Cell::new(&v.cluster),
             Cell::new(&v.name),
             Cell::new(format!("{:?}", v.state)),
-            or_dash(v.cluster_id.as_ref()),
-            or_dash(v.version.as_ref()),
-            or_dash(v.size.as_ref()),
-            or_dash(v.created.map(|created| age(now - created.as_second()))),
+            Cell::or_dash(v.cluster_id.as_ref()),
+            Cell::or_dash(v.version.as_ref()),
+            Cell::or_dash(v.size.as_ref()),
+            Cell::or_dash(v.created.map(|created| age(now - created.as_second()))),
         ];
+        if !has_id {
+            row.remove(4);
+        }
         if style.wide {
-            row.extend([or_dash(v.storage_class.as_ref()), or_dash(v.persistent_volume.as_ref())]);
+            row.extend([
+                Cell::or_dash(v.storage_class.as_ref()),
+                Cell::or_dash(v.persistent_volume.as_ref()),
+            ]);
         }
         row
     });
-    let mut text = tables::table(&head, rows, style);
+    let mut text = output::table(&head, rows, style);
     for (state, message) in [
         (
             State::Retained,
-            "\nRetained: an EtcdCluster of this name and namespace adopts the data. Deleting the PVC destroys the data\n",
+            "Retained: an EtcdCluster of this name and namespace adopts the data. Deleting the PVC destroys the data",
         ),
         (
             State::LeftBehind,
-            "\nLeftBehind: the cluster has continued without this volume. Deleting the PVC destroys the older data on it\n",
+            "LeftBehind: the cluster has continued without this volume. Deleting the PVC destroys the older data on it",
         ),
     ] {
         if volumes.iter().any(|volume| volume.state == state) {
-            text += message;
+            text = text + "\n" + style.wrap(message, 0) + "\n";
         }
     }
     text

@@ -8,12 +8,23 @@ use etcd_operator_kubernetes::convert::{diagnosis::observed_cluster, time::from_
 use k8s_openapi::{api::core::v1::Pod, jiff::Timestamp};
 use kube::{ResourceExt as _, runtime::watcher};
 
-use super::follow::{End, PATIENCE, Step, changes, follow, named};
-use super::{Failure, Kubernetes, Screen, Value, json, qualified_name, warn_if_no_operator};
-use crate::doctor::{self, Severity};
+use super::follow::{Changes, End, PATIENCE, Step, changes, follow};
+use super::{Failure, Kubernetes, Screen, Text, Value, handover, json, progress, qualified_name};
+use crate::{
+    connect::objects,
+    doctor::{self, Severity},
+};
 
 /// A requested restart ends a rollback without a new generation, so the status may lag for a moment.
-const STALLED: Duration = Duration::from_secs(5);
+const STALLED: Duration = Duration::from_secs(3);
+
+/// A user cures these in etcd, where no watch sees it. The status follows with the operator's next probe.
+const CURED_IN_ETCD: [Reason; 4] = [
+    Reason::AuthRequiredNotConfigured,
+    Reason::ForeignClusterID,
+    Reason::MemberIdMismatch,
+    Reason::UnexplainedMember,
+];
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -22,27 +33,14 @@ pub(super) async fn run(
     outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     outcome["cluster"] = json!(qualified_name(cluster));
     outcome["ready"] = json!(false);
-    let step = async || {
-        let cluster = current(kubernetes, cluster).await?;
-        let members = kubernetes.members(&cluster).await?;
-        let pods = kubernetes
-            .named::<Pod>(&namespace, &name, members.iter().map(|m| m.name_any()).collect())
-            .await?;
-        let objects = observed_cluster(&cluster, &members, &pods, None, None);
-        let s = observe_once(objects, None, |_| None, from_timestamp(Timestamp::now()));
-        Ok(step(&cluster, s.as_deref().map_or(0, updated_members)))
-    };
-    let labelled = || watcher::Config::default().labels(&labels::as_text(&labels::cluster_selector(&name)));
-    let changes = vec![
-        changes::<EtcdCluster>(kubernetes, &namespace, named(&name)),
-        changes::<EtcdMember>(kubernetes, &namespace, labelled()),
-        changes::<Pod>(kubernetes, &namespace, labelled()),
-    ];
-    warn_if_no_operator(kubernetes, screen).await?;
-    match follow(changes, timeout, screen, |text| kubernetes.qualify(text), step).await? {
+    let step = async || read_step(kubernetes, &current(kubernetes, cluster).await?).await;
+    // A cluster that has its spec needs no operator.
+    if !matches!(step().await, Ok(Step::Done(_))) {
+        handover::check_operator(kubernetes).await?;
+    }
+    match follow(kubernetes, member_changes(kubernetes, cluster), timeout, screen, step).await? {
         End::Done => {
             outcome["ready"] = json!(true);
             Ok(())
@@ -51,6 +49,47 @@ pub(super) async fn run(
             show_cause(kubernetes, cluster, outcome, screen).await?;
             Err(Failure::refused(format!("{} has not reached its spec: {why}", qualified_name(cluster))))
         }
+    }
+}
+
+/// Yields when the cluster, one of its EtcdMembers or one of its Pods changes.
+pub(super) fn member_changes(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Vec<Changes> {
+    let (namespace, selector) =
+        (cluster.namespace().unwrap_or_default(), labels::cluster_selector(&cluster.name_any()));
+    let labelled = || watcher::Config::default().labels(&labels::as_text(&selector));
+    let mut all = handover::cluster_changes(kubernetes, cluster);
+    all.push(changes::<EtcdMember>(kubernetes, &namespace, labelled()));
+    all.push(changes::<Pod>(kubernetes, &namespace, labelled()));
+    all
+}
+
+/// How far the members are with the spec.
+pub(super) async fn read_step(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Result<Step, Failure> {
+    let (members, pods) = objects(kubernetes, cluster).await?;
+    // The status does not change until the operator has seen the deletion of an EtcdMember.
+    let runs = |name: &String| {
+        pods.iter().any(|pod| pod.name_any() == *name && pod.metadata.deletion_timestamp.is_none())
+    };
+    let deleted = members.iter().filter(|m| m.metadata.deletion_timestamp.is_some()).map(|m| m.name_any());
+    if let Some(name) = deleted.into_iter().find(runs) {
+        return Ok(blocked(cluster).unwrap_or_else(|| doing(cluster, format!("replacing {name}"))));
+    }
+    let s = observe_once(
+        observed_cluster(cluster, &members, &pods, None, None),
+        None,
+        |_| None,
+        from_timestamp(Timestamp::now()),
+    );
+    Ok(step(cluster, s.as_deref().map_or(0, updated_members)))
+}
+
+/// This step, with what the operator says that it does.
+pub(super) fn doing(cluster: &EtcdCluster, step: String) -> Step {
+    let status = cluster.status_or_default();
+    let find = |kind, holds: &str| conditions::find(&status.conditions, kind).filter(|c| c.status == holds);
+    match find(conditions::PROGRESSING, "True").or(find(conditions::READY, "False")) {
+        Some(condition) => Step::Waits(format!("{step}: {}", condition.message)),
+        None => Step::Waits(step),
     }
 }
 
@@ -68,19 +107,20 @@ async fn show_cause(
     outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
+    progress::show("looking for the cause");
     let gathered = async { doctor::gather(kubernetes, current(kubernetes, cluster).await?).await };
     let Ok((observed, environment)) = gathered.await else { return Ok(()) };
     let findings = doctor::findings_for(&kubernetes.flags, &observed, &environment);
     let Some(first) = findings.first().filter(|first| first.severity > Severity::Hint) else { return Ok(()) };
     outcome["finding"] = json!(first);
-    screen.write(&format!("\n{}\n", first.text(screen.style(false))))
+    screen.write(Text::from("\n") + first.text(screen.style(false)) + "\n")
 }
 
 /// Why the operator does not work on the cluster's current spec. None if it does, or has finished.
 pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
     let status = cluster.status_or_default();
     if status.observed_generation != cluster.metadata.generation {
-        return Some(Step::Blocked("the operator has not read this spec yet".to_owned(), PATIENCE * 2));
+        return Some(Step::Unread("this spec".to_owned()));
     }
     let find = |kind, holds: &str| conditions::find(&status.conditions, kind).filter(|c| c.status == holds);
     let expired =
@@ -95,7 +135,9 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
     let progressing = conditions::find(&status.conditions, conditions::PROGRESSING);
     let gives_up = !grows && progressing.is_some_and(|c| restores.contains(&c.reason.as_str()));
     let problem = |kind| find(kind, "True").filter(|_| !gives_up);
-    let stalled = problem(conditions::STALLED).map(|c| (c, STALLED));
+    let may_be_cured = |reason: &str| CURED_IN_ETCD.iter().any(|it| it.as_str() == reason);
+    let stalled =
+        problem(conditions::STALLED).map(|c| (c, if may_be_cured(&c.reason) { PATIENCE } else { STALLED }));
     let held = find(conditions::PROGRESSING, "False").filter(|c| c.reason != Reason::Reconciled.as_str());
     let refusals = [Reason::RestoreFailed, Reason::VolumeCannotGrow].map(Reason::as_str);
     let refused = problem(conditions::DEGRADED).filter(|c| refusals.contains(&c.reason.as_str()));
@@ -111,7 +153,9 @@ pub(super) fn has_expired(cluster: &EtcdCluster) -> bool {
 
 fn step(cluster: &EtcdCluster, updated: usize) -> Step {
     let status = cluster.status_or_default();
-    let count = format!("{updated} of {} updated", cluster.spec.replicas);
+    let is_upgrade = status.running_version.as_ref().is_some_and(|running| *running != cluster.spec.version);
+    let version = if is_upgrade { format!(" to {}", cluster.spec.version) } else { String::new() };
+    let count = format!("{updated} of {} updated{version}", cluster.spec.replicas);
     let is_ready = status.observed_generation == cluster.metadata.generation
         && !has_expired(cluster)
         && conditions::is_true(&status.conditions, conditions::READY);
@@ -121,9 +165,7 @@ fn step(cluster: &EtcdCluster, updated: usize) -> Step {
         let next = next.map(|c| format!(", and {}", c.message)).unwrap_or_default();
         return Step::Done(format!("{} is ready: {count}{next}", qualified_name(cluster)));
     }
-    let doing = find(conditions::PROGRESSING).filter(|c| c.status == "True");
-    let doing = doing.or(find(conditions::READY).filter(|_| !is_ready)).map(|c| format!(": {}", c.message));
-    blocked(cluster).unwrap_or_else(|| Step::Waits(count + &doing.unwrap_or_default()))
+    blocked(cluster).unwrap_or_else(|| doing(cluster, count))
 }
 
 #[cfg(test)]
@@ -147,7 +189,7 @@ mod tests {
             Step::Done("a/db is ready: 3 of 3 updated".into())
         );
         assert_eq!(step(&cluster(2, &ready("Reconciled")), 0), Step::Waits("0 of 3 updated".into()));
-        assert!(matches!(step(&cluster(3, &ready("Reconciled")), 3), Step::Blocked(..)));
+        assert!(matches!(step(&cluster(3, &ready("Reconciled")), 3), Step::Unread(_)));
         let waiting = Step::Blocked("OutsideMaintenanceWindow: m".into(), PATIENCE);
         assert_eq!(step(&cluster(2, &ready("OutsideMaintenanceWindow")), 0), waiting);
     }
@@ -158,6 +200,12 @@ mod tests {
         assert_eq!(step(&cluster(2, &slow), 2), Step::Waits("2 of 3 updated: m".into()));
         let back = [("Progressing", "False", "RolledBack"), ("Stalled", "True", "RolledBack")];
         assert_eq!(step(&cluster(2, &back), 0), Step::Blocked("RolledBack: m".into(), STALLED));
+    }
+
+    #[test]
+    fn a_remedy_in_etcd_has_time_to_reach_the_status() {
+        let locked_out = [("Stalled", "True", "AuthRequiredNotConfigured")];
+        assert!(matches!(step(&cluster(2, &locked_out), 3), Step::Blocked(_, PATIENCE)));
     }
 
     #[test]

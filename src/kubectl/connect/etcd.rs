@@ -57,10 +57,12 @@ impl EtcdConnection {
         pods: &[Pod],
     ) -> Result<Self, Failure> {
         let namespace = pods.first().and_then(|pod| pod.namespace()).unwrap_or_default();
-        let tls = match common_server_tls(pods) {
-            Some(server) => Some(certificates(&kubernetes.api(&namespace), &server, cluster).await?),
-            None => None,
+        let tls = async {
+            let Some(server) = common_server_tls(pods) else { return Ok(None) };
+            certificates(&kubernetes.api(&namespace), &server, cluster).await.map(Some)
         };
+        let (tls, user) = futures::join!(tls, User::find(kubernetes, cluster));
+        let tls = tls?;
         let deadlines = Deadlines {
             connect: READ_TIMEOUT,
             read: READ_TIMEOUT,
@@ -73,7 +75,7 @@ impl EtcdConnection {
         let etcd = || Etcd::new(channels.clone(), dialer.clone(), Arc::new(|| Time(0)));
         let targets = pods.iter().filter_map(|pod| Some((pod.name_any(), target(pod, cluster, members)?)));
         let targets: BTreeMap<String, Endpoint> = targets.collect();
-        let (user, credentials_error) = match User::find(kubernetes, cluster).await {
+        let (user, credentials_error) = match user {
             Ok(user) => (user, None),
             // Many requests work without a password.
             Err(failure) if kubernetes.flags.credentials_secret.is_none() => (None, Some(failure)),

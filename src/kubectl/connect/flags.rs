@@ -40,10 +40,10 @@ impl GlobalFlags {
     pub(crate) fn qualify(&self, namespace: &str, text: &str) -> String {
         let mut flags = self.impersonation.flags();
         if let Some(context) = &self.context {
-            flags += &format!(" --context {context}");
+            flags += &format!(" --context {}", quote(context));
         }
         if let Some(file) = self.kubeconfig.as_ref().filter(|file| !file.as_os_str().is_empty()) {
-            flags += &format!(" --kubeconfig {}", file.display());
+            flags += &format!(" --kubeconfig {}", quote(&file.to_string_lossy()));
         }
         etcd_operator_api::conditions::qualify(text, namespace, &flags)
     }
@@ -76,17 +76,18 @@ impl Impersonation {
 
     /// The flags for a printed command, each after a space.
     fn flags(&self) -> String {
-        let flag = |name: &str, value: &String| {
-            let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:@/".contains(c));
-            match is_plain {
-                true => format!(" --{name}={value}"),
-                false => format!(" --{name}='{}'", value.replace('\'', r"'\''")),
-            }
-        };
+        let flag = |name: &str, value: &String| format!(" --{name}={}", quote(value));
         let user = self.as_user.iter().map(|user| flag("as", user));
         let groups = self.as_group.iter().map(|group| flag("as-group", group));
         user.chain(groups).chain(self.as_uid.iter().map(|uid| flag("as-uid", uid))).collect()
     }
+}
+
+/// The value as one word of a shell.
+fn quote(value: &str) -> String {
+    let is_plain =
+        |c: char| c.is_ascii_alphanumeric() || "-_.:@/".contains(c) || (cfg!(windows) && c == '\\');
+    if value.chars().all(is_plain) { value.to_owned() } else { format!("'{}'", value.replace('\'', r"'\''")) }
 }
 
 /// kubectl's syntax: a number of seconds, or a duration.
@@ -127,6 +128,12 @@ mod tests {
         assert_eq!(
             flags.qualify("demo", "kubectl etcd resume db"),
             "kubectl etcd -n demo --context prod resume db"
+        );
+        (flags.context, flags.kubeconfig) =
+            (Some("prod (eu); $x".to_owned()), Some("my dir/kube config".into()));
+        assert_eq!(
+            flags.qualify("demo", "kubectl logs db-0"),
+            "kubectl logs -n demo --context 'prod (eu); $x' --kubeconfig 'my dir/kube config' db-0"
         );
     }
 }

@@ -1,6 +1,11 @@
 //! The API server client, and the lookup of the clusters that a command acts on.
 
-use std::{fmt::Debug, io::Write as _, sync::OnceLock, time::Duration};
+use std::{
+    fmt::Debug,
+    io::{IsTerminal as _, Write as _},
+    sync::OnceLock,
+    time::Duration,
+};
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, GROUP, VERSION, labels, printable};
 use etcd_operator_kubernetes::client::{by_name, connect::ApiServer, error::ConfigError};
@@ -9,7 +14,7 @@ use kube::{Api, Client, Resource, ResourceExt as _, api::ListParams, core::Deser
 use serde::de::DeserializeOwned;
 
 use super::{GlobalFlags, request};
-use crate::failure::Failure;
+use crate::{failure::Failure, output::progress};
 
 /// The API server client, with the context and namespace of a command.
 #[derive(Clone)]
@@ -40,7 +45,12 @@ impl Kubernetes {
         server.config.connect_timeout = Some(Duration::from_secs(10));
         server.config.read_timeout = None;
         server.config.write_timeout = None;
+        // An exec plugin may prompt on the terminal.
+        if server.config.auth_info.exec.is_none() || !std::io::stderr().is_terminal() {
+            progress::show("logging in to the API server");
+        }
         let client = server.log_in().await.map_err(unusable)?.build();
+        progress::show("waiting for the API server");
         let namespace = flags.namespace.clone().filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or_else(|| server.namespace());
         let context = server.context.unwrap_or_else(|| "in-cluster".to_owned());
@@ -104,8 +114,28 @@ impl Kubernetes {
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
     {
+        self.complete(namespace, self.labelled(namespace, cluster).await?, names).await
+    }
+
+    /// The objects with the cluster's label.
+    pub(crate) async fn labelled<K>(&self, namespace: &str, cluster: &str) -> Result<Vec<K>, Failure>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
+    {
         let labelled = ListParams::default().labels(&labels::as_text(&labels::cluster_selector(cluster)));
-        let mut found = list(&self.api::<K>(namespace), &labelled).await?;
+        list(&self.api::<K>(namespace), &labelled).await
+    }
+
+    /// Those of `found` that have these names, and the others with these names.
+    pub(crate) async fn complete<K>(
+        &self,
+        namespace: &str,
+        mut found: Vec<K>,
+        names: Vec<String>,
+    ) -> Result<Vec<K>, Failure>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
+    {
         found.retain(|object| names.contains(&object.name_any()));
         for name in names {
             if found.iter().all(|object| object.name_any() != name) {
@@ -116,13 +146,18 @@ impl Kubernetes {
         Ok(found)
     }
 
-    /// The EtcdMembers of a cluster, oldest first. Selected by `spec.clusterName`, because adopted members may lack the
-    /// label.
+    /// The EtcdMembers of a cluster, oldest first. Adopted members may lack the label.
     pub(crate) async fn members(&self, cluster: &EtcdCluster) -> Result<Vec<EtcdMember>, Failure> {
-        let namespace = cluster.namespace().unwrap_or_default();
-        let mut members = list(&self.api::<EtcdMember>(&namespace), &ListParams::default()).await?;
-        members.retain(|m| m.spec.cluster_name == cluster.name_any());
+        let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        let (api, unlabelled) =
+            (self.api(&namespace), ListParams::default().labels(&format!("!{}", labels::CLUSTER)));
+        let (mut members, others) =
+            futures::try_join!(self.labelled::<EtcdMember>(&namespace, &name), list(&api, &unlabelled))?;
+        members.extend(others);
+        members.retain(|m| m.spec.cluster_name == name);
         members.sort_by_key(|m| (m.creation_timestamp().map(|t| t.0), m.name_any()));
+        // A member that gets its label meanwhile is in both lists.
+        members.dedup_by_key(|m| m.name_any());
         Ok(members)
     }
 
@@ -211,8 +246,9 @@ where
             .0
             .inspect_err(|error| {
                 let why = printable(&error.to_string(), &[]);
-                let _ =
-                    writeln!(std::io::stderr(), "warning: {name} cannot be decoded and is skipped: {why}");
+                let warn =
+                    || writeln!(std::io::stderr(), "warning: {name} cannot be decoded and is skipped: {why}");
+                let _ = progress::suspend(warn);
             })
             .ok()
     };

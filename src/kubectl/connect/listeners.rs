@@ -8,7 +8,6 @@ use std::{ffi::OsString, io, io::Write as _, path::Path, sync::Arc};
 use etcd_operator_etcd::Stream;
 use futures::future::BoxFuture;
 use rustls::{RootCertStore, ServerConfig, pki_types::PrivatePkcs8KeyDer, server::WebPkiClientVerifier};
-use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
@@ -49,19 +48,6 @@ impl Listener {
                 Ok(Box::pin(async move { Ok(Box::new(handshake.await?) as Box<dyn Stream>) }))
             }
         }
-    }
-}
-
-/// A folder that only this user can open. Dropping it removes it.
-pub(crate) fn folder() -> io::Result<TempDir> {
-    let mut builder = tempfile::Builder::new();
-    builder.prefix("kubectl-etcd-");
-    #[cfg(unix)]
-    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    // On Windows a folder inherits its permissions, and TEMP may be shared among users.
-    match std::env::var_os("LOCALAPPDATA").filter(|_| cfg!(windows)) {
-        Some(private) => builder.tempdir_in(private),
-        None => builder.tempdir(),
     }
 }
 

@@ -1,16 +1,23 @@
 //! Reads a cluster's objects and probes each member.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use etcd_operator_api::{EtcdCluster, EtcdMember};
+use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, pods::is_ready};
 use etcd_operator_core::etcd::{EtcdFailure, MemberList, MemberStatus, Refusal};
 use etcd_operator_etcd::EtcdReads as _;
-use futures::future::join_all;
+use futures::{FutureExt as _, TryFutureExt as _, future::join_all};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::{etcd::EtcdConnection, kubernetes::Kubernetes};
 use crate::failure::Failure;
+
+/// Longer than an election with etcd's default timeout.
+const STRAGGLERS: Duration = Duration::from_millis(2_500);
 
 /// The result of probing one member.
 #[derive(Debug, Clone, PartialEq)]
@@ -36,44 +43,86 @@ pub struct Observation {
     pub list: Result<MemberList, EtcdFailure>,
 }
 
+impl Observation {
+    /// Only the objects.
+    pub(crate) fn unprobed(cluster: EtcdCluster, members: Vec<EtcdMember>, pods: Vec<Pod>) -> Self {
+        Self { cluster, members, pods, probes: BTreeMap::new(), list: Err(no_answer()) }
+    }
+}
+
+fn no_answer() -> EtcdFailure {
+    EtcdFailure::Ambiguous("no answer".to_owned())
+}
+
 /// An unreachable member is part of the observation, not an error.
 pub(crate) async fn observe(kubernetes: &Kubernetes, cluster: EtcdCluster) -> Result<Observation, Failure> {
-    let (members, pods, connection) = connect(kubernetes, &cluster).await?;
-    let (probes, list) = match connection {
-        Ok(connection) => futures::join!(probes(&connection), list(&connection)),
-        // If the certificates cannot be read, the objects are still worth showing.
-        Err(failure) => {
-            let failure = EtcdFailure::Tls(failure.to_string());
-            let probe = MemberProbe { status: Err(failure.clone()), serves: Err(failure.clone()) };
-            (pods.iter().map(|pod| (pod.name_any(), probe.clone())).collect(), Err(failure))
-        }
-    };
-    Ok(Observation { cluster, members, pods, probes, list })
+    let (members, pods) = objects(kubernetes, &cluster).await?;
+    Ok(probe(kubernetes, Observation::unprobed(cluster, members, pods)).await)
 }
 
-/// The EtcdMembers and Pods of a cluster, and the connection to their etcd.
-pub(super) async fn connect(
+/// The EtcdMembers of a cluster, and their Pods.
+pub(crate) async fn objects(
     kubernetes: &Kubernetes,
     cluster: &EtcdCluster,
-) -> Result<(Vec<EtcdMember>, Vec<Pod>, Result<EtcdConnection, Failure>), Failure> {
-    let namespace = cluster.namespace().unwrap_or_default();
-    let name = cluster.name_any();
-    let members = kubernetes.members(cluster).await?;
+) -> Result<(Vec<EtcdMember>, Vec<Pod>), Failure> {
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let (members, labelled) =
+        futures::try_join!(kubernetes.members(cluster), kubernetes.labelled::<Pod>(&namespace, &name))?;
     // By name: snapshot Jobs of the Go operator carry the cluster's label too.
-    let pods =
-        kubernetes.named::<Pod>(&namespace, &name, members.iter().map(|m| m.name_any()).collect()).await?;
-    let connection = EtcdConnection::open(kubernetes, Some(cluster), &members, &pods).await;
-    Ok((members, pods, connection))
+    let names = members.iter().map(|m| m.name_any()).collect();
+    Ok((members, kubernetes.complete(&namespace, labelled, names).await?))
 }
 
-/// Probes concurrently, so that an unresponsive member does not delay the others.
-async fn probes(connection: &EtcdConnection) -> BTreeMap<String, MemberProbe> {
+/// Adds what the members answer.
+pub(crate) async fn probe(kubernetes: &Kubernetes, mut observed: Observation) -> Observation {
+    let Observation { cluster, members, pods, .. } = &observed;
+    (observed.probes, observed.list) =
+        match EtcdConnection::open(kubernetes, Some(cluster), members, pods).await {
+            Ok(connection) => {
+                let is_available =
+                    conditions::is_true(&cluster.status_or_default().conditions, conditions::AVAILABLE);
+                ask_members(&connection, is_available && pods.iter().any(is_ready)).await
+            }
+            // If the certificates cannot be read, the objects are still worth showing.
+            Err(failure) => {
+                let failure = EtcdFailure::Tls(failure.to_string());
+                let probe = MemberProbe { status: Err(failure.clone()), serves: Err(failure.clone()) };
+                (pods.iter().map(|pod| (pod.name_any(), probe.clone())).collect(), Err(failure))
+            }
+        };
+    observed
+}
+
+/// Asks all members at once. Without a quorum etcd answers no read until its timeout, and neither does a member on a dead node.
+/// So the others get only [`STRAGGLERS`] more once one member has answered, or from the start if Kubernetes knows of an outage.
+async fn ask_members(
+    connection: &EtcdConnection,
+    should_serve: bool,
+) -> (BTreeMap<String, MemberProbe>, Result<MemberList, EtcdFailure>) {
+    let (began, answered) = (Instant::now(), watch::Sender::new(false));
+    let cutoff = async {
+        if should_serve {
+            let _ = answered.subscribe().wait_for(|has_answered| *has_answered).await;
+        }
+        // A slow link to the API server slows every member's answer.
+        sleep(STRAGGLERS + began.elapsed() * 3).await;
+    };
+    let (cutoff, etcd) = (cutoff.shared(), &connection.etcd);
     let ask = async |(name, target): (&String, _)| {
-        let (status, mut serves) =
-            futures::join!(connection.etcd.status(target), connection.etcd.linearizable_read(target));
-        let was_learner = serves == Err(EtcdFailure::Refused(Refusal::LearnerAsked));
-        if was_learner && status.as_ref().is_ok_and(|status| !status.is_learner) {
-            serves = connection.etcd.linearizable_read(target).await;
+        let status = etcd.status(target).inspect_ok(|_| drop(answered.send_replace(true)));
+        let (status, mut serves) = futures::join!(
+            until(cutoff.clone(), status),
+            until(cutoff.clone(), etcd.linearizable_read(target))
+        );
+        match (&status, &serves) {
+            // The member was promoted between the two calls.
+            (Ok(status), Err(EtcdFailure::Refused(Refusal::LearnerAsked))) if !status.is_learner => {
+                serves = until(cutoff.clone(), etcd.linearizable_read(target)).await;
+            }
+            (Ok(status), Err(EtcdFailure::Ambiguous(_))) if status.leader.is_none() => {
+                serves = Err(EtcdFailure::Ambiguous(format!("member {name}: no leader")));
+            }
+            _ => {}
         }
         // etcd checks credentials only after it has reached the quorum.
         if let (Ok(_), Err(EtcdFailure::Auth(..))) = (&status, &serves) {
@@ -81,12 +130,17 @@ async fn probes(connection: &EtcdConnection) -> BTreeMap<String, MemberProbe> {
         }
         (name.clone(), MemberProbe { status: with_cause(connection, status), serves })
     };
-    join_all(connection.targets.iter().map(ask)).await.into_iter().collect()
+    let targets = Vec::from_iter(connection.targets.values().cloned());
+    let list = until(cutoff.clone(), etcd.list(&targets));
+    let (probes, list) = futures::join!(join_all(connection.targets.iter().map(ask)), list);
+    (probes.into_iter().collect(), with_cause(connection, list))
 }
 
-async fn list(connection: &EtcdConnection) -> Result<MemberList, EtcdFailure> {
-    let targets: Vec<_> = connection.targets.values().cloned().collect();
-    with_cause(connection, connection.etcd.list(&targets).await)
+async fn until<T>(
+    cutoff: impl Future<Output = ()>,
+    call: impl Future<Output = Result<T, EtcdFailure>>,
+) -> Result<T, EtcdFailure> {
+    tokio::select! { answer = call => answer, () = cutoff => Err(no_answer()) }
 }
 
 /// Replaces etcd's refusal with the reason why there is no password. Which calls need one depends on etcd's patch.

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::{Kubernetes, qualified_name, request};
-use super::{etcd::EtcdConnection, observe::connect};
-use crate::failure::Failure;
+use super::{etcd::EtcdConnection, observe::objects};
+use crate::{failure::Failure, output::progress};
 
 /// A cluster, or with --pod one Pod. The Pod need not belong to an EtcdCluster.
 pub(crate) struct Selection {
@@ -45,14 +45,16 @@ impl Selection {
             None => Vec::new(),
         };
         let connection = EtcdConnection::open(kubernetes, cluster.as_ref(), &members, &[pod]).await?;
+        progress::show(format!("waiting for etcd in Pod {name}"));
         Ok(Self { cluster, members, connection, pod: Some(name.clone()) })
     }
 
     /// The whole cluster, even with --pod.
     pub(crate) async fn of_cluster(kubernetes: &Kubernetes, name: Option<&str>) -> Result<Self, Failure> {
         let cluster = kubernetes.cluster(name).await?;
-        let (members, _, connection) = connect(kubernetes, &cluster).await?;
-        let mut connection = connection?;
+        let (members, pods) = objects(kubernetes, &cluster).await?;
+        let mut connection = EtcdConnection::open(kubernetes, Some(&cluster), &members, &pods).await?;
+        progress::show(format!("waiting for the members of {}", qualified_name(&cluster)));
         if let Some(failure) = connection.credentials_error.take() {
             return Err(failure);
         }

@@ -13,10 +13,11 @@ use kube::{
 use serde_json::{Value, json};
 
 use super::{Environment, Finding, render};
+use crate::interrupt::Scratch;
 use crate::{
     connect::{Kubernetes, Observation, list, qualified_name, request},
     failure::Failure,
-    output::tables::Style,
+    output::Style,
     report::ClusterReport,
 };
 
@@ -77,7 +78,7 @@ pub(crate) async fn save(
     ];
     let mut files = vec![(
         "doctor.txt".to_owned(),
-        render(&qualified_name(&observed.cluster), findings, environment, Style::default()),
+        render(&qualified_name(&observed.cluster), findings, environment, Style::default()).to_string(),
     )];
     for (kind, mut objects) in objects {
         strip(&mut objects);
@@ -91,8 +92,8 @@ pub(crate) async fn save(
     }
     files.push(("missing.txt".to_owned(), missing.iter().map(|line| format!("{line}\n")).collect()));
 
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(directory).map_err(Failure::file(directory))?;
+    let scratch = Scratch::beside(path)?;
+    let mut file = scratch.file()?;
     pack(&mut file, &name, environment.now, &files).map_err(Failure::file(path))?;
     file.persist_noclobber(path).map_err(|failed| Failure::file(path)(failed.error))?;
     Ok(missing)

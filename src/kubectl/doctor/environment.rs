@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Certificate, OperatorState, certificates};
 use crate::backups::Backups;
-use crate::connect::{Kubernetes, Observation, list, observe, request};
+use crate::connect::{Kubernetes, Observation, list, objects, probe, request};
 use crate::failure::Failure;
 use crate::retained::{self, State};
 
@@ -73,9 +73,9 @@ pub async fn gather(
     kubernetes: &Kubernetes,
     cluster: EtcdCluster,
 ) -> Result<(Observation, Environment), Failure> {
-    let observed = Box::pin(observe(kubernetes, cluster)).await?;
-    let environment = Box::pin(read(kubernetes, &observed)).await;
-    Ok((observed, environment))
+    let (members, pods) = objects(kubernetes, &cluster).await?;
+    let known = Observation::unprobed(cluster, members, pods);
+    Ok(futures::join!(Box::pin(probe(kubernetes, known.clone())), Box::pin(read(kubernetes, &known))))
 }
 
 async fn read(kubernetes: &Kubernetes, observed: &Observation) -> Environment {

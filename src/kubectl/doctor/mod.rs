@@ -21,7 +21,7 @@ pub use operator::OperatorState;
 pub(crate) use surroundings::situation;
 
 use crate::connect::{GlobalFlags, Observation};
-use crate::output::tables::{self, Style};
+use crate::output::{Style, Text};
 use crate::report::{ClusterReport, MemberReport, Serves};
 
 /// Something that is wrong.
@@ -178,22 +178,23 @@ pub(crate) fn worst(findings: &[Finding]) -> Option<Severity> {
 
 impl Finding {
     /// Its severity and what is wrong, as one line.
-    pub(crate) fn headline(&self, style: Style) -> String {
+    pub(crate) fn headline(&self, style: Style) -> Text {
         let (word, colour) = match self.severity {
-            Severity::Outage => ("OUTAGE", "31"),
-            Severity::Warning => ("WARNING", "33"),
-            Severity::Hint => ("HINT", "36"),
+            Severity::Outage => ("OUTAGE", console::Color::Red),
+            Severity::Warning => ("WARNING", console::Color::Yellow),
+            Severity::Hint => ("HINT", console::Color::Cyan),
         };
-        let word = if style.colour { format!("\x1b[1;{colour}m{word}\x1b[0m") } else { word.to_owned() };
-        format!("{word}  {}\n", self.what)
+        let what =
+            if style.width.is_some() { style.wrap(&self.what, word.len() + 2) } else { self.what.clone() };
+        style.emphasize(word, colour) + format!("  {what}\n")
     }
 
     /// That line, with the cause and the remedy.
-    pub(crate) fn text(&self, style: Style) -> String {
+    pub(crate) fn text(&self, style: Style) -> Text {
         let mut text = self.headline(style);
         for (label, message) in [("why", &self.why), ("do", &self.advice)] {
             if !message.is_empty() {
-                let _ = writeln!(text, "  {label:4}{}", tables::wrapped(message, 6));
+                let _ = writeln!(text, "  {label:4}{}", style.wrap(message, 6));
             }
         }
         text
@@ -201,14 +202,14 @@ impl Finding {
 }
 
 /// The findings as text.
-pub(crate) fn render(heading: &str, findings: &[Finding], environment: &Environment, style: Style) -> String {
+pub(crate) fn render(heading: &str, findings: &[Finding], environment: &Environment, style: Style) -> Text {
     let is_well = findings.iter().all(|finding| finding.reason == Reason::NoBackup);
-    let mut text = if is_well { format!("{heading}: nothing is wrong\n") } else { format!("{heading}\n") };
+    let mut text = Text::from(heading) + if is_well { ": nothing is wrong\n" } else { "\n" };
     for finding in findings {
-        let _ = write!(text, "\n{}", finding.text(style));
+        text = text + "\n" + finding.text(style);
     }
     for unreadable in &environment.unreadable {
-        let _ = writeln!(text, "\nNot checked: {unreadable}");
+        let _ = writeln!(text, "\nNot checked: {}", style.wrap(unreadable, 13));
     }
     text
 }

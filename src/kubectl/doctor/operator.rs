@@ -4,7 +4,7 @@ use k8s_openapi::{
     api::coordination::v1::{Lease, LeaseSpec},
     jiff::Timestamp,
 };
-use kube::{Api, ResourceExt as _, api::ListParams};
+use kube::{Api, api::ListParams};
 use serde::{Deserialize, Serialize};
 
 use crate::connect::{Kubernetes, list};
@@ -33,13 +33,13 @@ pub enum OperatorState {
 impl OperatorState {
     /// Needs RBAC permission to list Leases in all namespaces.
     pub(crate) async fn read(kubernetes: &Kubernetes) -> Result<Self, Failure> {
-        let leases = list(&Api::<Lease>::all(kubernetes.client.clone()), &ListParams::default()).await?;
+        let named = ListParams::default().fields(&format!("metadata.name={LEASE}"));
+        let leases = list(&Api::<Lease>::all(kubernetes.client.clone()), &named).await?;
         Ok(Self::of(&leases, Timestamp::now().as_second()))
     }
 
     fn of(leases: &[Lease], now: i64) -> Self {
-        let ours =
-            leases.iter().filter(|lease| lease.name_any().starts_with(LEASE)).filter_map(|l| l.spec.as_ref());
+        let ours = leases.iter().filter_map(|lease| lease.spec.as_ref());
         let since = |spec: &LeaseSpec| Some(now - spec.renew_time.as_ref()?.0.as_second());
         // An operator that stops clears the holder. Another replica takes over at its next attempt.
         let is_alive = |spec: &LeaseSpec| {
@@ -68,11 +68,8 @@ mod tests {
         };
         let now = "2026-01-01T00:10:30Z".parse::<Timestamp>().unwrap().as_second();
         let stale = lease(LEASE, 5);
-        assert_eq!(
-            OperatorState::of(&[stale.clone(), lease("aa20b3a9.etcd-operator.cozystack.io-1", 10)], now),
-            OperatorState::Running
-        );
-        assert_eq!(OperatorState::of(&[stale, lease("another", 10)], now), OperatorState::Down(Some(330)));
+        assert_eq!(OperatorState::of(&[stale.clone(), lease(LEASE, 10)], now), OperatorState::Running);
+        assert_eq!(OperatorState::of(&[stale], now), OperatorState::Down(Some(330)));
         let mut released = lease(LEASE, 10);
         released.spec.as_mut().unwrap().holder_identity = None;
         assert_eq!(OperatorState::of(&[released], now), OperatorState::Down(Some(30)));

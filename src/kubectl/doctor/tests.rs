@@ -9,7 +9,7 @@ use crate::backups::Backups;
 use crate::fixtures::{MEMBERS, NOW, crash, crashing, environment, healthy, node};
 
 fn diagnose(observed: &Observation, environment: &Environment) -> String {
-    render("demo/db", &findings(observed, environment), environment, Style::default())
+    render("demo/db", &findings(observed, environment), environment, Style::default()).to_string()
 }
 
 fn lose_quorum(observed: &mut Observation) {

@@ -1,8 +1,13 @@
 //! Output for terminals and scripts.
 
 pub(crate) mod go_plugin;
+mod layout;
+pub mod progress;
 mod screen;
 pub(crate) mod tables;
+mod text;
 pub(crate) mod units;
 
+pub(crate) use layout::{Cell, Color, Style, table};
 pub use screen::Screen;
+pub(crate) use text::Text;

@@ -2,15 +2,8 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write};
 
-use etcd_operator_api::printable;
-
-use super::tables::Style;
+use super::{Style, Text, progress};
 use crate::failure::Failure;
-
-/// The control sequences that reach a terminal, without their ESC: `doctor`'s reset, red, yellow and cyan, and the tables'
-/// reset, red, green and yellow.
-const COLOURS: [&str; 8] =
-    ["[0m", "[1;31m", "[1;33m", "[1;36m", "[39m", "[38;5;9m", "[38;5;10m", "[38;5;11m"];
 
 /// Where output goes.
 pub struct Screen<'a> {
@@ -18,6 +11,8 @@ pub struct Screen<'a> {
     /// Whether `out` is a terminal that can be redrawn.
     live: bool,
     colour: bool,
+    /// The columns of the terminal.
+    width: Option<u16>,
     /// Whether text goes to stderr, because `out` is kept for a document.
     diverted: bool,
     /// Whether the command goes on when nothing reads its output.
@@ -27,7 +22,7 @@ pub struct Screen<'a> {
 impl<'a> Screen<'a> {
     /// Output without colours or redrawing.
     pub fn plain(out: &'a mut (dyn Write + Send)) -> Self {
-        Self { out, live: false, colour: false, diverted: false, outlives_reader: false }
+        Self { out, live: false, colour: false, width: None, diverted: false, outlives_reader: false }
     }
 
     /// Standard output, with colours on a terminal unless NO_COLOR is set.
@@ -35,7 +30,8 @@ impl<'a> Screen<'a> {
         let live = out.is_terminal();
         let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        Self { live: live && !dumb, colour: live && !unwanted && !dumb, ..Self::plain(out) }
+        let width = console::Term::stdout().size_checked().map(|(_, columns)| columns);
+        Self { live: live && !dumb, colour: live && !unwanted && !dumb, width, ..Self::plain(out) }
     }
 
     /// Sends all text to stderr, without colours, until [`Self::document`].
@@ -44,7 +40,7 @@ impl<'a> Screen<'a> {
     }
 
     /// Writes the document that the output was kept for.
-    pub(crate) fn document(&mut self, text: &str) -> Result<(), Failure> {
+    pub(crate) fn document(&mut self, text: Text) -> Result<(), Failure> {
         self.diverted = false;
         self.write(text)
     }
@@ -55,36 +51,43 @@ impl<'a> Screen<'a> {
     }
 
     pub(crate) fn style(&self, wide: bool) -> Style {
-        Style { colour: self.colour, wide }
+        Style { colour: self.colour, wide, width: self.width }
     }
 
-    /// The text may quote what tenants wrote, so every control sequence except our colours is escaped.
-    pub(crate) fn write(&mut self, text: &str) -> Result<(), Failure> {
-        let mut text = printable(text, &['\n', '\t']);
-        for colour in COLOURS.into_iter().filter(|_| self.colour) {
-            text = text.replace(&format!("\\u001b{colour}"), &format!("\x1b{colour}"));
-        }
-        let written = match self.diverted {
+    /// Whether the output goes to a terminal, which shows the live line too.
+    pub(crate) fn is_live(&self) -> bool {
+        self.live
+    }
+
+    pub(crate) fn write(&mut self, text: impl Into<Text>) -> Result<(), Failure> {
+        let text = text.into();
+        let written = progress::suspend(|| match self.diverted {
             true => io::stderr().write_all(text.as_bytes()),
             false => self.out.write_all(text.as_bytes()).and_then(|()| self.out.flush()),
-        };
+        });
         match written.map_err(Failure::Output) {
             Err(failure) if self.outlives_reader && failure.is_closed_pipe() => Ok(()),
             written => written,
         }
     }
 
-    pub(crate) fn println(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
-        self.write(&format!("{}\n", line.as_ref()))
+    pub(crate) fn println(&mut self, line: impl Into<Text>) -> Result<(), Failure> {
+        self.write(line.into() + "\n")
+    }
+
+    /// Prints a paragraph, wrapped on a terminal.
+    pub(crate) fn say(&mut self, text: impl AsRef<str>) -> Result<(), Failure> {
+        let (style, text) = (self.style(false), text.as_ref());
+        let wrap = |line: &str| if style.width.is_some() { style.wrap(line, 0) } else { line.to_owned() };
+        text.lines().try_for_each(|line| self.println(wrap(line)))
     }
 
     /// Replaces the previous text on a terminal. In a pipe, appends the text if it has changed.
-    pub(crate) fn redraw(&mut self, text: &str, last: &str) -> Result<(), Failure> {
+    pub(crate) fn redraw(&mut self, text: &Text, last: &Text) -> Result<(), Failure> {
         if self.live {
-            self.out.write_all(b"\x1b[H\x1b[2J")?;
-            return self.write(text);
+            return self.write(Text::styled("\x1b[H\x1b[2J".to_owned()) + text.clone());
         }
-        if text == last { Ok(()) } else { self.write(text) }
+        if text == last { Ok(()) } else { self.write(text.clone()) }
     }
 
     /// Whether a user is there to answer a question.
@@ -98,9 +101,10 @@ impl<'a> Screen<'a> {
         if !input.is_terminal() {
             return Err(Failure::refused(format!("{question}\nNothing was changed. Confirm with --yes")));
         }
-        self.write(&format!("{question} [y/N] "))?;
+        let line = self.style(false).wrap(&format!("{question} [y/N]"), 0);
+        self.write(line + " ")?;
         let mut answer = String::new();
-        input.lock().read_line(&mut answer)?;
+        progress::suspend(|| input.lock().read_line(&mut answer))?;
         if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
             Ok(())
         } else {
@@ -111,28 +115,17 @@ impl<'a> Screen<'a> {
 
 #[cfg(test)]
 mod tests {
-    use comfy_table::{Cell, Color};
-
     use super::*;
-    use crate::output::tables::table;
+    use crate::output::{Cell, Color, table};
 
     #[test]
-    fn the_colours_of_a_table_reach_the_terminal_as_colours() {
+    fn our_colours_reach_the_terminal_and_the_same_sequences_from_an_object_do_not() {
         let mut out = Vec::new();
         let mut screen = Screen { live: true, colour: true, ..Screen::plain(&mut out) };
-        let rows = [Color::Red, Color::Green, Color::Yellow].map(|colour| vec![Cell::new("yes").fg(colour)]);
-        let text = table(&["SERVES"], rows, screen.style(false));
-        screen.write(&text).unwrap();
-        assert!(text.contains('\x1b'), "{text}");
-        assert_eq!(String::from_utf8(out).unwrap(), text);
-    }
-
-    #[test]
-    fn no_control_sequence_from_an_object_reaches_the_terminal() {
-        let mut out = Vec::new();
-        let mut screen = Screen { live: true, colour: true, ..Screen::plain(&mut out) };
-        screen.redraw("\x1b[1;31mOUTAGE\x1b[0m\tSecret \x1b]0;a\x07\r\u{9b}2J\n", "").unwrap();
-        let wanted = "\x1b[H\x1b[2J\x1b[1;31mOUTAGE\x1b[0m\tSecret \\u001b]0;a\\u0007\\u000d\\u009b2J\n";
-        assert_eq!(String::from_utf8(out).unwrap(), wanted);
+        let text = table(&["SERVES"], [vec![Cell::new("yes").fg(Color::Green)]], screen.style(false));
+        screen.write(text + "\x1b[38;5;10mhealthy\t\x1b]0;a\x07\r\u{9b}2J\n").unwrap();
+        let (ours, theirs) = str::from_utf8(&out).unwrap().split_once("\x1b[39m\n").unwrap();
+        assert!(ours.contains("\x1b[38;5;10myes"), "{ours:?}");
+        assert_eq!(theirs, "\\u001b[38;5;10mhealthy\t\\u001b]0;a\\u0007\\u000d\\u009b2J\n");
     }
 }

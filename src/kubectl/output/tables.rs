@@ -2,46 +2,20 @@
 
 use std::fmt::Write as _;
 
-use comfy_table::{Cell, Color, ContentArrangement, Table, presets::NOTHING};
 use etcd_operator_api::{EtcdCluster, conditions};
 use etcd_operator_core::{etcd::ListedMember, ids::PeerUrl, reason::Reason};
 use etcd_operator_kubernetes::convert::diagnosis;
 use kube::ResourceExt as _;
 
-use super::units::size;
+use super::{Cell, Color, Style, Text, table, units::size};
 use crate::connect::Observation;
 use crate::report::{self, ClusterReport, Health, MemberReport, Role, Serves};
 
-/// How tables are drawn.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Style {
-    pub(crate) colour: bool,
-    /// `-o wide`.
-    pub(crate) wide: bool,
-}
-
-/// A table without borders.
-pub(crate) fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<Cell>>, style: Style) -> String {
-    let mut table = Table::new();
-    table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled).set_header(head.to_vec());
-    table.add_rows(rows);
-    if style.colour {
-        table.enforce_styling()
-    } else {
-        table.force_no_tty()
-    };
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-    }
-    table.trim_fmt() + "\n"
-}
+/// What the table of `members` needs for both of its columns of URLs.
+const URL_COLUMNS: u16 = 150;
 
 fn green_or(color: Color, good: bool, text: impl ToString) -> Cell {
     Cell::new(text.to_string()).fg(if good { Color::Green } else { color })
-}
-
-pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> Cell {
-    Cell::new(value.map_or_else(|| "-".to_owned(), |v| v.to_string()))
 }
 
 fn role(role: Role) -> &'static str {
@@ -67,7 +41,7 @@ fn serves(member: &MemberReport) -> Cell {
 
 /// What only etcd can tell about a member. A dash would read as "none" for a member that is only unreachable from here.
 fn probed<T: ToString>(member: &MemberReport, value: Option<T>) -> Cell {
-    if value.is_none() && member.serves == Serves::Unknown { Cell::new("unknown") } else { or_dash(value) }
+    if value.is_none() && member.serves != Serves::No { Cell::new("unknown") } else { Cell::or_dash(value) }
 }
 
 /// The cluster's health in one line. `concern` is the root cause of what needs a user.
@@ -90,11 +64,12 @@ fn headline(report: &ClusterReport, concern: Option<Reason>) -> String {
         Some(serving) => format!("{serving} members serve"),
     };
     let problem = concern.filter(|_| report.health != Health::Healthy).map(|it| format!(". Problem: {it}"));
-    format!("{namespace}/{name} {how}: {serve}, {replicas} wanted{}", problem.unwrap_or_default())
+    let source = if report.is_reported { " (as the operator reports)" } else { "" };
+    format!("{namespace}/{name} {how}: {serve}, {replicas} wanted{source}{}", problem.unwrap_or_default())
 }
 
 /// A cluster and its members.
-pub(crate) fn status(report: &ClusterReport, concern: Option<Reason>, style: Style) -> String {
+pub(crate) fn status(report: &ClusterReport, concern: Option<Reason>, style: Style) -> Text {
     let mut head = vec!["MEMBER", "ROLE", "SERVES", "VERSION", "DB SIZE", "POD", "RESTARTS", "NODE"];
     if style.wide {
         head.extend(["MEMBER ID", "TERM", "RAFT INDEX"]);
@@ -105,26 +80,26 @@ pub(crate) fn status(report: &ClusterReport, concern: Option<Reason>, style: Sty
             Cell::new(&m.name),
             Cell::new(role(m.role)),
             serves(m),
-            probed(m, etcd.map(|e| &e.version)),
+            probed(m, m.version.as_ref()),
             probed(m, etcd.map(|e| size(e.db_size))),
             green_or(Color::Yellow, m.pod == "Running", &m.pod),
             Cell::new(m.restarts),
-            or_dash(m.node.as_ref()),
+            Cell::or_dash(m.node.as_ref()),
         ];
         if style.wide {
             row.extend([
-                or_dash(m.id.as_ref()),
+                Cell::or_dash(m.id.as_ref()),
                 probed(m, etcd.map(|e| e.term)),
                 probed(m, etcd.map(|e| e.raft_index)),
             ]);
         }
         row
     });
-    format!("{}\n\n{}", headline(report, concern), table(&head, rows, style))
+    Text::from(style.wrap(&headline(report, concern), 0)) + "\n\n" + table(&head, rows, style)
 }
 
 /// Several clusters, from their status alone. No member is probed.
-pub(crate) fn clusters(clusters: &[EtcdCluster], style: Style) -> String {
+pub(crate) fn clusters(clusters: &[EtcdCluster], style: Style) -> Text {
     let head = ["NAMESPACE", "NAME", "AVAILABLE", "MEMBERS", "VERSION", "LEADER", "DB SIZE", "REASON"];
     let rows = clusters.iter().map(|cluster| {
         let status = cluster.status_or_default();
@@ -142,28 +117,29 @@ pub(crate) fn clusters(clusters: &[EtcdCluster], style: Style) -> String {
                 format!("{ready}/{}", cluster.spec.replicas),
             ),
             Cell::new(status.running_version.as_ref().unwrap_or(&cluster.spec.version)),
-            or_dash(status.leader.as_ref()),
-            or_dash(status.db_size_bytes.and_then(|bytes| u64::try_from(bytes).ok()).map(size)),
-            or_dash(problem.or(available.map(|c| c.reason.clone()))),
+            Cell::or_dash(status.leader.as_ref()),
+            Cell::or_dash(status.db_size_bytes.and_then(|bytes| u64::try_from(bytes).ok()).map(size)),
+            Cell::or_dash(problem.or(available.map(|c| c.reason.clone()))),
         ]
     });
     table(&head, rows, style)
 }
 
 /// etcd's member list beside the EtcdMembers.
-pub(crate) fn members(observed: &Observation, style: Style) -> String {
+pub(crate) fn members(observed: &Observation, style: Style) -> Text {
     let Ok(list) = &observed.list else {
         let why = observed.list.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let rows = observed.members.iter().map(|m| {
             let status = m.status_or_default();
             vec![
-                or_dash(status.member_id),
+                Cell::or_dash(status.member_id),
                 Cell::new(m.name_any()),
                 Cell::new(if status.is_voter { "voter" } else { "-" }),
             ]
         });
         let known = table(&["ID", "NAME", "ROLE"], rows, style);
-        return format!("etcd returned no member list: {why}.\nThe operator has recorded:\n\n{known}");
+        let why = style.wrap(&format!("etcd returned no member list: {why}."), 0);
+        return Text::from(why) + "\nThe operator has recorded:\n\n" + known;
     };
     let name = |listed: &ListedMember| {
         let host = listed.peer_urls.first().map_or("?", PeerUrl::host_label);
@@ -181,7 +157,9 @@ pub(crate) fn members(observed: &Observation, style: Style) -> String {
             Cell::new(listed.client_urls.join(",")),
         ]
     });
-    let mut text = table(&["ID", "NAME", "ROLE", "ETCDMEMBER", "PEER URLS", "CLIENT URLS"], rows, style);
+    let head = ["ID", "NAME", "ROLE", "ETCDMEMBER", "PEER URLS", "CLIENT URLS"];
+    let columns = if style.is_narrower_than(URL_COLUMNS) && !style.wide { 4 } else { head.len() };
+    let mut text = table(&head[..columns], rows, style);
     for member in observed.members.iter().filter(|m| !list.members.iter().any(|l| name(l) == m.name_any())) {
         let _ = writeln!(text, "\n{} has an EtcdMember and is not in etcd's list", member.name_any());
     }
@@ -189,16 +167,22 @@ pub(crate) fn members(observed: &Observation, style: Style) -> String {
 }
 
 /// Whether each member serves, and why not.
-pub(crate) fn health(report: &ClusterReport, style: Style) -> String {
-    let rows = report
-        .members
-        .iter()
-        .map(|m| vec![Cell::new(&m.name), Cell::new(role(m.role)), serves(m), or_dash(m.trouble.as_ref())]);
-    format!("{}\n\n{}", headline(report, None), table(&["MEMBER", "ROLE", "SERVES", "WHY NOT"], rows, style))
+pub(crate) fn health(report: &ClusterReport, style: Style) -> Text {
+    let rows = report.members.iter().map(|m| {
+        vec![
+            Cell::new(&m.name),
+            Cell::new(role(m.role)),
+            serves(m),
+            Cell::or_dash(m.trouble.as_ref().filter(|_| m.serves != Serves::Yes)),
+        ]
+    });
+    Text::from(style.wrap(&headline(report, None), 0))
+        + "\n\n"
+        + table(&["MEMBER", "ROLE", "SERVES", "WHY NOT"], rows, style)
 }
 
 /// Size and load of each member. The load is the growth of the Raft log since `before`, which is `seconds` old.
-pub(crate) fn top(report: &ClusterReport, before: &ClusterReport, seconds: f64, style: Style) -> String {
+pub(crate) fn top(report: &ClusterReport, before: &ClusterReport, seconds: f64, style: Style) -> Text {
     let head = ["MEMBER", "ROLE", "ENTRIES/S", "DB SIZE", "IN USE", "FREE", "BEHIND", "TERM", "ALARMS"];
     let rows = report.members.iter().map(|m| {
         let etcd = m.etcd.as_ref();
@@ -224,29 +208,7 @@ pub(crate) fn top(report: &ClusterReport, before: &ClusterReport, seconds: f64, 
                 .map_or_else(|| probed(m, None::<u8>), |e| Cell::new(e.errors.join(", ")).fg(Color::Red)),
         ]
     });
-    format!("{}\n\n{}", headline(report, None), table(&head, rows, style))
-}
-
-/// Wraps the text for a terminal, and indents every line but the first. A command in backticks stays on one line.
-pub(crate) fn wrapped(text: &str, indent: usize) -> String {
-    const WIDTH: usize = 100;
-    let mut lines = vec![String::new()];
-    let mut is_quoted = false;
-    let ends_word = |c: char| {
-        is_quoted ^= c == '`';
-        c.is_whitespace() && !is_quoted
-    };
-    for word in text.split(ends_word).filter(|word| !word.is_empty()) {
-        match lines.last_mut() {
-            Some(line) if line.is_empty() => line.push_str(word),
-            Some(line) if indent + line.chars().count() + 1 + word.chars().count() <= WIDTH => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines.join(&format!("\n{}", " ".repeat(indent)))
+    Text::from(style.wrap(&headline(report, None), 0)) + "\n\n" + table(&head, rows, style)
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use comfy_table::Cell;
 use etcd_operator_api::RestorableWindow;
 use etcd_operator_backup::{Catalog, StoredSnapshot, show_time};
 use etcd_operator_core::{
@@ -20,10 +19,7 @@ use crate::{
     connect::{Kubernetes, is_cluster_kind},
     doctor::OperatorState,
     failure::Failure,
-    output::{
-        tables::{Style, or_dash, table},
-        units::size,
-    },
+    output::{Cell, Style, Text, table, units::size},
 };
 
 /// Whether the argument names a folder. A directory that exists wins over a cluster of its name.
@@ -128,12 +124,12 @@ impl Listing {
 
     pub(super) fn frame(&self, style: Style) -> Frame {
         let mut parts = vec![match &self.snapshots[..] {
-            [] => format!("{} has no snapshots\n", self.place),
+            [] => format!("{} has no snapshots\n", self.place).into(),
             snapshots => {
                 let head =
                     ["SNAPSHOT", "CLUSTER", "TAKEN", "REVISION", "SIZE", "ETCD", "CLUSTER ID", "RECIPIENTS"];
                 let columns = if style.wide { head.len() } else { 6 };
-                table(&head[..columns], snapshots.iter().map(|found| snapshot_row(found, columns)), style)
+                table(&head[..columns], snapshots.iter().map(snapshot_row), style)
             }
         }];
         if !self.windows.is_empty() {
@@ -142,7 +138,7 @@ impl Listing {
                 let revisions = format!("{}-{}", from.revision, end(to.revision.to_string()));
                 [show_time(from.time), end(show_time(to.time)), revisions, cluster.clone()]
                     .map(Cell::new)
-                    .to_vec()
+                    .into()
             };
             parts.push(table(
                 &["RESTORABLE FROM", "TO", "REVISIONS", "CLUSTER"],
@@ -151,7 +147,7 @@ impl Listing {
             ));
         }
         let sentences = self.problems.iter().chain([&self.note]).filter(|text| !text.is_empty());
-        parts.extend(sentences.map(|text| format!("{text}\n")));
+        parts.extend(sentences.map(|text| Text::from(style.wrap(text, 0)) + "\n"));
         let data = json!({
             "folder": self.place,
             "snapshots": Vec::from_iter(self.snapshots.iter().map(snapshot_data)),
@@ -159,22 +155,21 @@ impl Listing {
             "problems": self.problems,
             "subfolders": self.subfolders,
         });
-        Frame { text: parts.join("\n"), data, code: EXIT_OK }
+        Frame { text: Text::join(parts, "\n"), data, code: EXIT_OK }
     }
 }
 
-fn snapshot_row(found: &StoredSnapshot, columns: usize) -> Vec<Cell> {
-    let row = [
+fn snapshot_row(found: &StoredSnapshot) -> Vec<Cell> {
+    vec![
         Cell::new(format!("{}{}", found.file, if found.corrupt { " (CORRUPT)" } else { "" })),
-        or_dash(found.cluster.as_ref()),
+        Cell::or_dash(found.cluster.as_ref()),
         Cell::new(show_time(found.time)),
-        or_dash(found.revision),
+        Cell::or_dash(found.revision),
         Cell::new(size(found.bytes)),
-        or_dash(found.etcd_version.as_ref()),
-        or_dash(found.cluster_id),
-        or_dash(Some(found.recipients.join(",")).filter(|keys| !keys.is_empty())),
-    ];
-    row.into_iter().take(columns).collect()
+        Cell::or_dash(found.etcd_version.as_ref()),
+        Cell::or_dash(found.cluster_id),
+        Cell::or_dash(Some(found.recipients.join(",")).filter(|keys| !keys.is_empty())),
+    ]
 }
 
 fn snapshot_data(found: &StoredSnapshot) -> Value {

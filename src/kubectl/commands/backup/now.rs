@@ -11,7 +11,10 @@ use serde_json::{Value, json};
 use crate::{
     args::backup::NowArgs,
     backups::Backups,
-    commands::follow::{End, PATIENCE, Step, changes, follow, named},
+    commands::{
+        follow::{PATIENCE, Step, changes, named},
+        handover,
+    },
     connect::{Kubernetes, request},
     failure::Failure,
     output::{Screen, units::size},
@@ -28,6 +31,7 @@ pub(super) async fn run(
     outcome["cluster"] = json!(format!("{namespace}/{cluster}"));
     let backups = Backups::read(kubernetes, &namespace, &cluster).await?;
     let schedule = backups.schedule(&cluster, args.schedule.as_deref())?.spec.clone();
+    handover::check_operator(kubernetes).await?;
     // Unlike the name of a scheduled snapshot, which the catalog reads a schedule from.
     let name = format!("{cluster}-{}-manual", Timestamp::now().strftime("%Y%m%d-%H%M%S"));
     let spec = EtcdSnapshotSpec {
@@ -39,7 +43,7 @@ pub(super) async fn run(
     let (params, snapshot) = (PostParams::default(), EtcdSnapshot::new(&name, spec));
     request(format!("creating EtcdSnapshot {name}"), api.create(&params, &snapshot)).await?;
     outcome["snapshot"] = json!(name);
-    screen.println(format!(
+    screen.say(format!(
         "{namespace}/{cluster}: EtcdSnapshot {name} is created. Retention does not delete it"
     ))?;
     let stored = OnceLock::new();
@@ -53,21 +57,18 @@ pub(super) async fn run(
         Ok(step)
     };
     let changes = vec![changes::<EtcdSnapshot>(kubernetes, &namespace, named(&name))];
-    match follow(changes, args.wait.timeout, screen, |text| kubernetes.qualify(text), step).await? {
-        End::Done => {
-            outcome["artifact"] = json!(stored.get());
-            Ok(())
-        }
-        End::Blocked(why) | End::TimedOut(why) => Err(Failure::refused(format!(
-            "no snapshot is stored: {why}. To end this attempt, run kubectl delete etcdsnapshot {name}"
-        ))),
+    let fate = format!("No snapshot is stored. To end this attempt, run kubectl delete etcdsnapshot {name}");
+    handover::await_done(kubernetes, changes, args.wait.limit.timeout, screen, &fate, step).await?;
+    if let Some(artifact) = stored.get() {
+        outcome["artifact"] = json!(artifact);
     }
+    Ok(())
 }
 
-fn step(snapshot: &EtcdSnapshot) -> Step {
+pub(super) fn step(snapshot: &EtcdSnapshot) -> Step {
     let status = snapshot.status.clone().unwrap_or_default();
     let Some(ready) = conditions::find(&status.conditions, conditions::READY) else {
-        return Step::Blocked("the operator has not read the EtcdSnapshot yet".to_owned(), PATIENCE * 2);
+        return Step::Unread("the EtcdSnapshot".to_owned());
     };
     // An autoscaler may take minutes to add a node.
     let fails = ready

@@ -1,17 +1,21 @@
-//! `kubectl etcd backup schedule`: creates an EtcdSnapshotSchedule.
+//! `kubectl etcd backup schedule`: creates an EtcdSnapshotSchedule, and waits for its first snapshot.
 
 use etcd_operator_api::{
-    Compression, ContinuousBackup, Encryption, EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec,
-    SnapshotRetention,
+    Compression, ContinuousBackup, Encryption, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec,
+    Reason, SnapshotRetention, conditions, labels,
 };
 use etcd_operator_backup::check_recipients;
 use k8s_openapi::api::core::v1::LocalObjectReference;
-use kube::{ResourceExt as _, api::PostParams};
+use kube::{ResourceExt as _, api::PostParams, runtime::watcher};
 
-use super::folder;
+use super::{folder, now};
 use crate::{
     args::backup::ScheduleArgs,
-    commands::warn_if_no_operator,
+    backups::Backups,
+    commands::{
+        follow::{PATIENCE, Step, changes, named},
+        handover,
+    },
     connect::{Session, request},
     failure::Failure,
     output::Screen,
@@ -54,6 +58,7 @@ pub(super) async fn run(
         let manifest = serde_yaml_ng::to_string(&schedule);
         return screen.write(&manifest.map_err(|error| Failure::refused(error.to_string()))?);
     }
+    handover::check_operator(kubernetes).await?;
     let (api, doing) =
         (kubernetes.api::<EtcdSnapshotSchedule>(&namespace), format!("creating EtcdSnapshotSchedule {name}"));
     // An older CRD, which would drop the encryption, refuses an object without spec.schedule.
@@ -63,11 +68,43 @@ pub(super) async fn run(
             "EtcdSnapshotSchedule {name} exists. Edit it, or add another with --name"
         )));
     }
-    created?;
-    screen.println(format!(
-        "{namespace}/{name}: the schedule is created, and takes its first snapshot now. Check that the store works with {}",
-        kubernetes.qualify(&format!("kubectl etcd backup now {} --schedule {name}", cluster.name_any()))
-    ))?;
-    note.iter().try_for_each(|note| screen.println(note))?;
-    warn_if_no_operator(kubernetes, screen).await
+    let created = created?;
+    screen.say(format!("{namespace}/{name}: the schedule is created, and takes its first snapshot now"))?;
+    note.iter().try_for_each(|note| screen.say(note))?;
+    let step =
+        async || Ok(step(&created, &Backups::read(kubernetes, &namespace, &cluster.name_any()).await?));
+    let own = watcher::Config::default().labels(&format!("{}={name}", labels::SCHEDULE));
+    let changes = vec![
+        changes::<EtcdSnapshotSchedule>(kubernetes, &namespace, named(&name)),
+        changes::<EtcdSnapshot>(kubernetes, &namespace, own),
+    ];
+    let fate = format!(
+        "No snapshot is stored, and the schedule keeps trying. Correct it, or run kubectl delete etcdsnapshotschedule {name}"
+    );
+    handover::await_done(kubernetes, changes, arguments.limit.timeout, screen, &fate, step).await
+}
+
+/// How far the first snapshot of a new schedule is.
+fn step(created: &EtcdSnapshotSchedule, backups: &Backups) -> Step {
+    let Some(schedule) = backups.schedules.iter().find(|schedule| schedule.uid() == created.uid()) else {
+        return Step::Blocked("the schedule was deleted".to_owned(), std::time::Duration::ZERO);
+    };
+    // An earlier schedule of this name may have left snapshots.
+    let is_own = |snapshot: &&EtcdSnapshot| {
+        snapshot.labels().get(labels::SCHEDULE) == created.metadata.name.as_ref()
+            && snapshot.creation_timestamp() >= created.creation_timestamp()
+    };
+    if let Some(snapshot) = backups.snapshots.iter().find(is_own) {
+        return now::step(snapshot);
+    }
+    let status = schedule.status.clone().unwrap_or_default();
+    let Some(ready) = conditions::find(&status.conditions, conditions::READY) else {
+        return Step::Unread("the schedule".to_owned());
+    };
+    match ready.reason.parse::<Reason>() {
+        Ok(reason) if reason.is_warning() || reason == Reason::Paused => {
+            Step::Blocked(ready.message.clone(), PATIENCE)
+        }
+        _ => Step::Waits(ready.message.clone()),
+    }
 }

@@ -21,8 +21,8 @@ use super::Plan;
 use crate::{
     args::restore::RestoreArgs,
     commands::{
-        follow::{End, PATIENCE, Step, changes, follow, named},
-        wait,
+        follow::{End, PATIENCE, Step, follow},
+        handover, wait,
     },
     connect::{self, Kubernetes, qualified_name},
     failure::Failure,
@@ -52,10 +52,6 @@ pub(super) fn request(
                 "has a restore in place under way. Follow it with kubectl etcd wait {name}, or remove spec.restoreInPlace"
             ));
         }
-        _ if cluster.is_reconcile_paused() => {
-            return refuse(&format!("is paused. First run kubectl etcd resume {name}"));
-        }
-        _ if cluster.spec.replicas == 0 => return refuse("is scaled to zero. First raise its replicas"),
         _ if !skip_snapshot && available.is_some_and(|c| lost.contains(&c.reason.as_str())) => {
             return refuse(&format!(
                 "has no quorum, so its current data cannot be saved first. Add --skip-snapshot to discard that data. If a member still has it, kubectl etcd recover {name} loses less"
@@ -124,10 +120,8 @@ async fn watch(
     screen: &mut Screen<'_>,
     step: impl AsyncFn(&EtcdCluster) -> Step,
 ) -> Result<End, Failure> {
-    let namespace = cluster.namespace().unwrap_or_default();
-    let changes = vec![changes::<EtcdCluster>(kubernetes, &namespace, named(&cluster.name_any()))];
     let step = async || Ok(step(&wait::current(kubernetes, cluster).await?).await);
-    follow(changes, timeout, screen, |text| kubernetes.qualify(text), step).await
+    follow(kubernetes, handover::cluster_changes(kubernetes, cluster), timeout, screen, step).await
 }
 
 /// Removes the previous request, and waits until the operator has seen that. A merge would keep its fields, and the operator
@@ -165,13 +159,15 @@ pub(super) async fn run(
     let requested = replace(kubernetes, shown, None, wanted.spec.restore_in_place.as_ref()).await?;
     let (request, cancel) = (requested.spec.restore_in_place.as_ref(), removal(shown));
     screen.println(kubernetes.qualify(&format!(
-        "Requested. Ctrl-C does not stop it. If it stays blocked for {} s, it expires and never acts.\nUntil the phase Growing, this cancels it:\n  {cancel}",
-        requested.spec.progress_deadline_seconds
+        "Requested. Ctrl-C does not stop it. Until the phase Growing, this cancels it:\n  {cancel}"
     )))?;
+    if timeout.is_zero() {
+        return handover::say_not_awaited(screen);
+    }
     let was_blocked = AtomicBool::new(false);
     let patient = async |cluster: &EtcdCluster| {
         let step = step(cluster, request);
-        was_blocked.store(matches!(step, Step::Blocked(..)), Ordering::Relaxed);
+        was_blocked.store(matches!(step, Step::Blocked(..) | Step::Unread(_)), Ordering::Relaxed);
         match step {
             Step::Blocked(text, PATIENCE) if waits_for_a_node(kubernetes, cluster).await => {
                 Step::Blocked(text, Duration::MAX)
@@ -198,9 +194,9 @@ pub(super) async fn run(
     };
     let cluster = read.map_err(may_be_set)?;
     if let Step::Done(text) = step(&cluster, request) {
-        return screen.println(kubernetes.qualify(&text));
+        return screen.say(kubernetes.qualify(&text));
     }
-    let fate = if is_to_be_withdrawn(&cluster, request, timed_out.then_some(timeout)) {
+    let fate = if is_to_be_withdrawn(&cluster, request, timed_out) {
         retried(patience, async || replace(kubernetes, shown, request, None).await)
             .await
             .map_err(may_be_set)?;
@@ -249,20 +245,10 @@ async fn waits_for_a_node(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> boo
     })
 }
 
-/// Whether the command takes its request back when it stops waiting. `timeout` is None if it stops because of a lasting cause.
-fn is_to_be_withdrawn(
-    cluster: &EtcdCluster,
-    request: Option<&RestoreInPlace>,
-    timeout: Option<Duration>,
-) -> bool {
-    // With `--timeout 0` the user asks not to wait for the operator.
-    let is_early = timeout == Some(Duration::ZERO)
-        && cluster.status_or_default().observed_generation != cluster.metadata.generation;
-    let has_failed = timeout.is_none() || matches!(step(cluster, request), Step::Blocked(..));
-    has_failed
-        && !is_early
-        && cluster.spec.restore_in_place.as_ref() == request
-        && !is_final(cluster, request)
+/// Whether the command takes its request back when it stops waiting, at the timeout or because of a lasting cause.
+fn is_to_be_withdrawn(cluster: &EtcdCluster, request: Option<&RestoreInPlace>, timed_out: bool) -> bool {
+    let has_failed = !timed_out || matches!(step(cluster, request), Step::Blocked(..) | Step::Unread(_));
+    has_failed && cluster.spec.restore_in_place.as_ref() == request && !is_final(cluster, request)
 }
 
 /// The way back to the old members. `served` is whether they had a quorum before the request.
@@ -362,23 +348,18 @@ mod tests {
 
     #[test]
     fn a_request_that_is_blocked_before_growing_is_withdrawn_even_if_the_members_are_stopped() {
-        let withdraws = |observed, phase, progressing, timeout: Option<u64>| {
+        let withdraws = |observed, phase, progressing, timed_out| {
             let cluster = cluster(observed, phase, progressing);
-            is_to_be_withdrawn(
-                &cluster,
-                cluster.spec.restore_in_place.as_ref(),
-                timeout.map(Duration::from_secs),
-            )
+            is_to_be_withdrawn(&cluster, cluster.spec.restore_in_place.as_ref(), timed_out)
         };
-        for timeout in [None, Some(0), Some(1)] {
+        for timed_out in [false, true] {
             for phase in ["Preparing", "Saving", "Fencing", "Starting"] {
-                assert!(withdraws(2, phase, "False", timeout), "{phase}");
-                assert_eq!(withdraws(2, phase, "True", timeout), timeout.is_none(), "{phase}");
+                assert!(withdraws(2, phase, "False", timed_out), "{phase}");
+                assert_eq!(withdraws(2, phase, "True", timed_out), !timed_out, "{phase}");
             }
-            assert!(!withdraws(2, "Growing", "False", timeout));
+            assert!(!withdraws(2, "Growing", "False", timed_out));
         }
-        assert!(!withdraws(1, "Preparing", "True", Some(0)), "--timeout 0");
-        assert!(withdraws(1, "Preparing", "True", Some(1)), "no operator");
+        assert!(withdraws(1, "Preparing", "True", true), "no operator");
     }
 
     /// Requests a restore whose Pod gets no node, with `--timeout 100s`. The API server fails in these seconds.

@@ -26,7 +26,7 @@ fn every_table_of_a_cluster_with_a_member_that_crashes() {
         top(&now, &before, 2.0, plain),
         clusters(&[observed.cluster.clone()], plain),
     ];
-    insta::assert_snapshot!(tables.join("\n----\n"));
+    insta::assert_snapshot!(&*Text::join(tables, "\n----\n"));
 }
 
 #[test]
@@ -52,8 +52,30 @@ fn members_that_may_not_be_asked_are_unknown_in_every_table() {
     let (report, style) = (ClusterReport::of(&observed), Style { wide: true, ..Style::default() });
     for text in [status(&report, None, style), health(&report, style), top(&report, &report, 1.0, style)] {
         let line = "demo/db is unreachable from here: an unknown number of members serve, 3 wanted\n";
-        assert!(text.starts_with(line) && !text.split_whitespace().any(|cell| cell == "-"), "{text}");
+        assert!(text.starts_with(line) && !text.split_whitespace().any(|cell| cell == "-"), "{text:?}");
     }
+}
+
+#[test]
+fn a_tenant_who_may_not_ask_the_members_sees_what_the_operator_reports() {
+    let mut observed = healthy();
+    let forbidden = EtcdFailure::Unreachable("port-forward is forbidden".to_owned());
+    for probe in observed.probes.values_mut() {
+        (probe.status, probe.serves) = (Err(forbidden.clone()), Err(forbidden.clone()));
+    }
+    observed.cluster.status.as_mut().unwrap().leader = Some(MEMBERS[1].to_owned());
+    let ready = serde_json::json!([{"type": "Ready", "status": "True", "reason": "MemberServing", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
+    for status in observed.members.iter_mut().filter_map(|member| member.status.as_mut()) {
+        (status.conditions, status.version) =
+            (serde_json::from_value(ready.clone()).unwrap(), Some("3.6.16".into()));
+    }
+    let text = status(&ClusterReport::of(&observed).or_as_reported(&observed), None, Style::default());
+    assert!(
+        text.starts_with("demo/db is healthy: 3 members serve, 3 wanted (as the operator reports)"),
+        "{text:?}"
+    );
+    assert!(text.contains("db-bbbbb  leader  yes     3.6.16   unknown"), "{text:?}");
 }
 
 #[test]
@@ -73,7 +95,7 @@ fn the_first_line_names_the_cause_of_an_outage_and_a_new_cluster_has_lost_no_quo
 fn colours_are_there_only_when_they_are_wanted() {
     let report = ClusterReport::of(&healthy());
     assert!(!status(&report, None, Style::default()).contains('\x1b'));
-    assert!(status(&report, None, Style { colour: true, wide: false }).contains("\x1b["));
+    assert!(status(&report, None, Style { colour: true, ..Style::default() }).contains("\x1b["));
 }
 
 #[test]
