@@ -174,7 +174,9 @@ fn help_block(name: &str, help: &str) -> String {
 }
 
 /// The long help of a command and its subcommands. Global flags appear once.
-fn long_help(name: &str, mut command: clap::Command) -> String {
+fn long_help(name: &str, command: clap::Command) -> String {
+    // Not wrapped for the terminal of this test.
+    let mut command = command.term_width(0);
     command.build();
     let mut help = help_block(name, &command.render_long_help().to_string());
     for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set() && verb.get_name() != "help") {

@@ -16,7 +16,7 @@ use kube::core::Selector;
 
 /// Runs etcd clusters on Kubernetes through etcd's own membership API.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "etcd-operator", version, args_override_self = true)]
+#[command(name = "etcd-operator", version, args_override_self = true, term_width = 0)]
 pub(crate) struct Args {
     /// Address for /metrics: host:port, or :port for all interfaces. 0 disables it.
     #[arg(long, default_value = ":8080")]

@@ -70,7 +70,7 @@ static SOURCES: LazyLock<Value> = LazyLock::new(|| {
 /// The help of a command and its subcommands. Global flags appear once.
 fn helps(name: &str, mut command: clap::Command, all: &mut Value) {
     command.build();
-    all[name] = command.render_long_help().to_string().into();
+    all[name] = command.clone().term_width(0).render_long_help().to_string().into();
     for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help") {
         let own = verb.clone().mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg });
         helps(&format!("{name} {}", verb.get_name()), own, all);

@@ -26,7 +26,7 @@ pub(super) fn run(shell: Shell, screen: &mut Screen<'_>) -> Result<(), Failure> 
     };
     let mut text = Vec::new();
     shell.write_registration("COMPLETE", "kubectl-etcd", "kubectl-etcd", "kubectl-etcd", &mut text)?;
-    screen.write(&String::from_utf8_lossy(&text))
+    screen.write(&*String::from_utf8_lossy(&text))
 }
 
 /// `__complete`. kubectl expects a candidate and its help on each line, then a directive.
