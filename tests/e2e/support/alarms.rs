@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdCluster, Reason, crds};
+use etcd_operator_api::{EtcdCluster, crds};
 use etcd_operator_test_support::{ROOT, program};
 use etcd_operator_testbed::Testbed;
 use futures::StreamExt as _;
