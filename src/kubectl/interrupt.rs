@@ -3,6 +3,8 @@
 //! A thread does that, because the command may be blocked. It then lets the signal end the process, so that a shell stops its
 //! loop too. Until there is something to clean up, signals keep their default action.
 
+#![allow(clippy::disallowed_methods, reason = "the thread is outside the runtime, and may sleep")]
+
 use std::{
     fs, io,
     path::{Path, PathBuf},

@@ -34,7 +34,7 @@ pub(super) async fn run(
             outcome["alarms"] = listed.collect();
             return Ok(());
         }
-        AlarmAction::List { .. } => return screen.write(&go_plugin::alarms(&alarms)),
+        AlarmAction::List { .. } => return screen.write(go_plugin::alarms(&alarms)),
     };
     let mut corrupted = Vec::new();
     for alarm in alarms {

@@ -3,6 +3,8 @@
 //!
 //! There is one stderr, so the state is global. A thread draws it, because a command may block the runtime.
 
+#![allow(clippy::disallowed_methods, reason = "the thread is outside the runtime, and may sleep")]
+
 use std::{
     io::{self, Write as _},
     sync::{LazyLock, Mutex, MutexGuard, PoisonError},
