@@ -180,7 +180,7 @@ async fn a_kubeconfig_works_as_editors_and_windows_save_it() {
     let plain = world.fill(&kubeconfig(LOCAL, "token: t"));
     let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
     let json: serde_json::Value = serde_yaml_ng::from_str(&plain).unwrap();
-    let many = String::from_iter((0..12_000).map(|n| format!("{{name: c{n}, context: {{cluster: k, user: u, namespace: n, a: b, c: d, e: f, g: h, i: j, k: l}}}}, ")));
+    let many = String::from_iter((0..12_000).map(|n| format!("{{name: c{n}, context: {{cluster: k, user: u, namespace: ns, a: b, c: d, e: f, g: h, i: j, k: l}}}}, ")));
     for config in [
         plain.replace("contexts: [", &format!("contexts: [{many}")).into_bytes(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
