@@ -219,7 +219,7 @@ impl MemberMemory {
     }
 
     /// Records the metrics of the member in this Pod. Returns whether a link or a transfer has changed.
-    pub(crate) fn read_peers(&mut self, pod: Uid, metrics: &PeerMetrics, now: Time) -> bool {
+    pub fn read_peers(&mut self, pod: Uid, metrics: &PeerMetrics, now: Time) -> bool {
         let before = self.peers.take().filter(|(uid, _)| *uid == pod).map(|(_, peers)| peers);
         let peers = Peers::read(before.as_ref(), metrics, now);
         let changed =

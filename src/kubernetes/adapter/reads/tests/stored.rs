@@ -118,8 +118,7 @@ fn no_member_of_a_settled_cluster_restarts_before_an_edit() {
         let mut world = open(sample);
         assert_eq!((disruptions(&mut world), progressing(&world)), (vec![], "Reconciled".into()), "{sample}");
         world.edit(&json!({"options": {"logLevel": "warn"}}));
-        let acts = !disruptions(&mut world).is_empty();
-        assert!(acts || progressing(&world) == "RollingUpdate", "{sample}: {:?}", world.status().conditions);
+        assert_ne!(disruptions(&mut world), [""; 0], "{sample}: {:?}", world.status().conditions);
     }
 }
 

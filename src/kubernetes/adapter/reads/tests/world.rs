@@ -15,6 +15,7 @@ use etcd_operator_core::{
     cluster::decide,
     etcd::{ListedMember, MemberList, MemberStatus, Probe},
     guard::GuardReport,
+    links::PeerMetrics,
     login::Login,
     member,
     memory::ClusterMemory,
@@ -154,7 +155,10 @@ impl World {
                 errors: vec![],
             };
             let observe = Probe::Answered { at: self.now, status, linearizable: true };
-            self.memory.member_mut(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), observe);
+            let (memory, pod) = (self.memory.member_mut(&m.member.uid), &m.pod.present().unwrap().uid);
+            memory.probed(pod.clone(), observe);
+            let active = observed.members.iter().map(id).filter(|peer| *peer != id(m)).collect();
+            memory.read_peers(pod.clone(), &PeerMetrics { active, ..PeerMetrics::default() }, self.now);
         }
     }
 
