@@ -5,6 +5,7 @@ mod continuous;
 mod data;
 mod disruption;
 mod life;
+mod plugin;
 mod recoveries;
 mod support;
 mod tools;
@@ -23,6 +24,7 @@ fn main() -> ExitCode {
             "data" => data::bench().await,
             "disruption" => disruption::bench().await,
             "life" => life::bench().await,
+            "plugin" => plugin::bench().await,
             "tools" => tools::bench().await,
             other => Err(etcd_operator_testbed::Error::new(format!(
                 "there is no benchmark {other}: run hack/bench"

@@ -26,6 +26,8 @@ const SIGNALS: [i32; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
 #[cfg(not(unix))]
 const SIGNALS: [i32; 2] = [SIGINT, SIGTERM];
 
+const KILL: i32 = 9;
+
 /// Windows has no way to wait for a signal, so the thread polls.
 const POLL: Duration = Duration::from_millis(20);
 /// How long the program may take to end after a signal, before it is killed.
@@ -106,13 +108,15 @@ fn end_child(child: u32, signal: i32) {
             let _ = rustix::process::kill_process(pid, signal);
         }
     };
-    send(signal);
-    let deadline = Instant::now() + GRACE;
-    while lock().child == Some(child) {
-        if Instant::now() >= deadline {
-            return send(9);
+    for signal in [signal, KILL] {
+        send(signal);
+        let deadline = Instant::now() + GRACE;
+        while Instant::now() < deadline {
+            if lock().child != Some(child) {
+                return;
+            }
+            thread::sleep(POLL);
         }
-        thread::sleep(POLL);
     }
 }
 

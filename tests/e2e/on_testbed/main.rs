@@ -27,6 +27,7 @@ mod degraded;
 mod deletion;
 mod disasters;
 mod evictions;
+mod exit_codes;
 mod failpoints;
 mod gitops;
 mod healing;

@@ -99,7 +99,14 @@ async fn every_command(scene: Scene) -> String {
         let allowed = if command.starts_with("doctor") { 2 } else { 0 };
         assert!(result.unwrap() <= allowed, "{command}: {text}");
         if command.starts_with("replace-member") {
-            // The cluster's generation does not change, so its former status would pass for settled.
+            crate::continuous::run(&scene, "wait db").await;
+            assert!(
+                scene
+                    .pods()
+                    .await
+                    .iter()
+                    .all(|pod| pod.name_any() != member || pod.metadata.deletion_timestamp.is_some())
+            );
             gone(&scene, &member).await;
             converged(&scene, "db", 3, LIMIT).await;
         }
@@ -210,14 +217,17 @@ mod slow {
                 }
             };
             let status = data("status etcdcluster/db").await;
-            assert_eq!(status["serving"], json!(reaches_etcd.then_some(1)), "{user}");
+            assert_eq!(
+                (&status["serving"], &status["isReported"]),
+                (&json!(1), &json!(!reaches_etcd)),
+                "{user}"
+            );
             assert!(status["lastBackup"].is_object() && status["notChecked"][0].is_string(), "{status}");
             assert_eq!(data("members etcdc/db").await.is_null(), !reaches_etcd);
             for line in ["status", "top"] {
                 assert_eq!(text(line).await.contains("unknown"), !reaches_etcd, "{line} {user}");
             }
-            let health = plugin(&scene, &words_of(&format!("{user} health"))).await.0;
-            assert_eq!(health.unwrap(), if reaches_etcd { 0 } else { 2 });
+            assert!(text("health").await.contains("is healthy"), "{user}");
             assert!(text("events").await.contains("EtcdCluster/db"));
             assert_eq!(data("volumes").await, json!([]));
             assert_eq!(
@@ -273,10 +283,6 @@ mod slow {
         sh(&scene, &format!("kubectl -n {namespace} --as=our-edit scale etcdcluster copy --replicas=0"))
             .await;
         scene.finish().await;
-    }
-
-    fn words_of(line: &str) -> Vec<String> {
-        line.split(' ').map(str::to_owned).collect()
     }
 
     // Nothing tells it where certificates and password are. None of the certificates is good for `localhost`.

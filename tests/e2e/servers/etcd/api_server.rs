@@ -1,4 +1,4 @@
-//! A fake API server for one `kubectl etcd` run: objects by path, and a port-forward to an etcd on loopback. Every other
+//! A fake API server for one `kubectl etcd` run: objects by path, answers to a POST by `POST path`, and a port-forward to an etcd on loopback. Every other
 //! request is forbidden.
 
 use std::{
@@ -80,7 +80,12 @@ async fn answer(
     }
     let forbidden = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "reason": "Forbidden", "code": 403, "message": format!("{path} is forbidden")});
-    let (code, body) = objects.get(path).map_or((403, &forbidden), |object| (200, object));
+    // A client that is still sending would get a reset instead of the answer.
+    let length =
+        head.lines().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
+    connection.read_exact(&mut vec![0; length.unwrap_or(0)]).await?;
+    let key = if head.starts_with("POST ") { format!("POST {path}") } else { path.to_owned() };
+    let (code, body) = objects.get(&key).map_or((403, &forbidden), |object| (200, object));
     let body = body.to_string();
     let answer = format!(
         "HTTP/1.1 {code} Answer\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",

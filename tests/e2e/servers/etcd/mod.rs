@@ -17,6 +17,7 @@ mod refusals;
 #[path = "../../../../src/pki/tests/rows/mod.rs"]
 mod rows;
 pub(crate) mod server;
+mod terminal;
 mod tls;
 mod tls_transition;
 mod users;
