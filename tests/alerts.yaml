@@ -123,7 +123,7 @@ tests:
               summary: etcd a/ill has been Degraded for 15 minutes
               reason: ObjectRefused
               cause: ObjectRefused
-              runbook: docs/alerts.md#etcdclusterneedsattention
+              runbook_url: docs/alerts.md#etcdclusterneedsattention
 
   - name: an edit that is refused or paused raises an alert. One that rolls out or waits for its window does not
     interval: 1m
@@ -196,16 +196,42 @@ tests:
   - name: a stale backup raises an alert, one that a slow snapshot ends does not
     interval: 1m
     input_series:
-      - series: etcd_operator_schedule_stale{namespace="a", etcd_cluster="c", schedule="broken"}
-        values: 1x100
-      - series: etcd_operator_schedule_stale{namespace="a", etcd_cluster="c", schedule="healed"}
-        values: 1x25 0x30
+      - series: etcd_operator_schedule_deadline_timestamp_seconds{namespace="a", etcd_cluster="c", schedule="broken"}
+        values: 0x100
+      - series: etcd_operator_schedule_deadline_timestamp_seconds{namespace="a", etcd_cluster="c", schedule="healed"}
+        values: 0x25 7200x30
     promql_expr_test:
       - expr: count by (schedule) (ALERTS{alertname="EtcdBackupStale", alertstate="firing"})
         eval_time: 25m
       - expr: count by (schedule) (ALERTS{alertname="EtcdBackupStale", alertstate="firing"})
         eval_time: 31m
         exp_samples: [{labels: '{schedule="broken"}', value: 1}]
+
+  # The deadlines are two intervals after the last snapshot, or after the creation of a schedule that has stored none.
+  # The test starts three days after that moment.
+  - name: a backup that is three days old raises an alert if its schedule is daily, and none if it is weekly
+    interval: 1m
+    input_series:
+      - series: etcd_operator_schedule_deadline_timestamp_seconds{namespace="a", etcd_cluster="c", schedule="suspended"}
+        values: -86400x31
+      - series: etcd_operator_schedule_last_success_timestamp_seconds{namespace="a", etcd_cluster="c", schedule="suspended"}
+        values: -259200x31
+      - series: etcd_operator_schedule_deadline_timestamp_seconds{namespace="a", etcd_cluster="c", schedule="never-stored"}
+        values: -86400x31
+      - series: etcd_operator_schedule_deadline_timestamp_seconds{namespace="a", etcd_cluster="c", schedule="weekly"}
+        values: 950400x31
+    alert_rule_test:
+      - alertname: EtcdBackupStale
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {namespace: a, etcd_cluster: c, schedule: suspended, severity: warning}
+            exp_annotations:
+              summary: The backup of etcd a/c has been stale for 1d 0h 31m 0s (schedule suspended)
+              runbook_url: docs/alerts.md#etcdbackupstale
+          - exp_labels: {namespace: a, etcd_cluster: c, schedule: never-stored, severity: warning}
+            exp_annotations:
+              summary: The backup of etcd a/c has been stale for 1d 0h 31m 0s (schedule never-stored)
+              runbook_url: docs/alerts.md#etcdbackupstale
 
   - name: a continuous backup that lags or has a new gap raises an alert, one that begins or catches up does not
     interval: 1m
@@ -318,7 +344,7 @@ tests:
           - exp_labels: {namespace: a, etcd_cluster: fast, severity: warning}
             exp_annotations:
               summary: The database of etcd a/fast will reach its quota within 4 hours at this rate
-              runbook: docs/alerts.md#etcddatabasegrowsfast
+              runbook_url: docs/alerts.md#etcddatabasegrowsfast
 
   - name: a nearly full volume of a member raises an alert, one of another program or another etcd does not
     interval: 1m
@@ -388,11 +414,11 @@ tests:
           - exp_labels: {namespace: a, etcd_cluster: c, pod: c-log, severity: warning}
             exp_annotations:
               summary: The disk of etcd member a/c-log is slow. The p99 write latency is 768ms
-              runbook: docs/alerts.md#etcddiskslow
+              runbook_url: docs/alerts.md#etcddiskslow
           - exp_labels: {namespace: a, etcd_cluster: c, pod: c-db, severity: warning}
             exp_annotations:
               summary: The disk of etcd member a/c-db is slow. The p99 write latency is 768ms
-              runbook: docs/alerts.md#etcddiskslow
+              runbook_url: docs/alerts.md#etcddiskslow
 
   - name: one slow link raises an alert. A few slow round trips and another etcd do not
     interval: 1m
@@ -430,7 +456,7 @@ tests:
           - exp_labels: {namespace: a, etcd_cluster: far, severity: warning}
             exp_annotations:
               summary: A round trip between two members of etcd a/far takes about 153.6ms
-              runbook: docs/alerts.md#etcdpeernetworkslow
+              runbook_url: docs/alerts.md#etcdpeernetworkslow
 
   - name: frequent elections raise an alert. A rollout, one member that keeps losing the leader and another etcd do not
     interval: 1m
@@ -464,7 +490,7 @@ tests:
           - exp_labels: {namespace: a, etcd_cluster: unstable, severity: warning}
             exp_annotations:
               summary: The leader of etcd a/unstable has changed about 15 times in 15 minutes
-              runbook: docs/alerts.md#etcdleaderunstable
+              runbook_url: docs/alerts.md#etcdleaderunstable
 
   - name: writes that keep failing raise an alert. Rare failures, one election, a lost quorum and another etcd do not
     interval: 1m
@@ -498,7 +524,7 @@ tests:
           - exp_labels: {namespace: a, etcd_cluster: fails, severity: warning}
             exp_annotations:
               summary: etcd a/fails has a leader, but 10 writes a minute fail
-              runbook: docs/alerts.md#etcdwritesfail
+              runbook_url: docs/alerts.md#etcdwritesfail
 
   - name: an operator that is gone, or only stands by, raises an alert
     interval: 1m

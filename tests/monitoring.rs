@@ -28,7 +28,7 @@ fn selected(query: &str) -> Vec<(String, Vec<(String, String)>)> {
                 labels.push((name.trim_end_matches('!').to_owned(), value.to_owned()));
             }
         }
-        let prefixes = ["etcd_", "kubelet_", "process_"];
+        let prefixes = ["etcd_", "grpc_server_", "kubelet_", "process_"];
         if prefixes.iter().any(|prefix| word.starts_with(prefix)) && word != "etcd_cluster" {
             found.push((word.to_owned(), labels));
         }
@@ -98,7 +98,7 @@ fn every_alert_is_explained_and_has_a_test_in_which_it_fires() {
         let name = alert["alert"].as_str().unwrap();
         assert!(page.contains(&format!("\n## {name}\n")), "docs/alerts.md does not explain {name}");
         let link = format!("docs/alerts.md#{}", name.to_lowercase());
-        assert_eq!(alert["annotations"]["runbook"], link, "{name}");
+        assert_eq!(alert["annotations"]["runbook_url"], link, "{name}");
         assert!(
             firing.contains(&format!("\"{name}\"")) || firing.contains(&format!("\\\"{name}\\\"")),
             "{name}"

@@ -26,10 +26,11 @@ impl Metrics {
     pub(super) fn set_schedule_gauges(&self, gauges: &FleetMetrics) {
         let read = |(source, clock): &ScheduleSource| {
             let now = clock.wall()();
-            source.schedules(now).into_iter().map(move |schedule| (schedule, now))
+            source.schedules().into_iter().map(move |schedule| (schedule, now))
         };
         for (schedule, now) in self.sources().values().flat_map(read) {
-            let (stale, failed) = (i64::from(schedule.stale), schedule.verification_failed.map(i64::from));
+            let stale = i64::from(schedule.stale_at.is_some_and(|at| at <= now));
+            let failed = schedule.verification_failed.map(i64::from);
             gauges.schedules_in_trouble(Reason::StaleBackup.as_str()).inc_by(stale);
             gauges
                 .schedules_in_trouble(Reason::VerificationFailed.as_str())
@@ -43,6 +44,9 @@ impl Metrics {
             }
             let (namespace, cluster, name) = (&*schedule.namespace, &*schedule.cluster, &*schedule.name);
             gauges.schedule_stale(namespace, cluster, name).set(stale);
+            if let Some(time) = schedule.stale_at {
+                gauges.schedule_deadline_timestamp_seconds(namespace, cluster, name).set(seconds(time));
+            }
             if let Some(failed) = failed {
                 gauges.schedule_verification_failed(namespace, cluster, name).set(failed);
             }
@@ -78,14 +82,14 @@ mod tests {
     struct One;
 
     impl ScheduleReads for One {
-        fn schedules(&self, _: Time) -> Vec<ScheduleMetrics> {
+        fn schedules(&self) -> Vec<ScheduleMetrics> {
             vec![ScheduleMetrics {
                 namespace: "ns".into(),
                 name: "nightly".into(),
                 cluster: "db".into(),
                 stored: Some(Time(5_000)),
                 verified: Some(Time(7_000)),
-                stale: true,
+                stale_at: Some(Time(9_000)),
                 verification_failed: Some(false),
                 continuous: Some(ContinuousRecord {
                     windows: Vec::new(),
@@ -112,6 +116,7 @@ mod tests {
             let labels = r#"{namespace="ns",etcd_cluster="db",schedule="nightly"}"#;
             for (name, value) in [
                 ("stale", 1),
+                ("deadline_timestamp_seconds", 9),
                 ("lag_seconds", 4),
                 ("windows", 0),
                 ("verification_failed", 0),

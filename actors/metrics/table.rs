@@ -179,9 +179,12 @@ metrics! {
         Gauge changes_in_flight(change) 0;
         /// Snapshot schedules that are stale, whose last sample restore failed, or whose continuous backup lags
         Gauge schedules_in_trouble(reason) 0;
-        /// 1 if a schedule has stored no snapshot for two scheduled runs. 0 while the schedule is suspended or its cluster
-        /// is paused
+        /// 1 if a schedule has stored no snapshot for two scheduled runs, even while it is suspended. 0 while its cluster is
+        /// scaled to zero
         Gauge schedule_stale(namespace, etcd_cluster, schedule) 1;
+        /// When the backup becomes stale: the second scheduled run after the last stored snapshot, or after the schedule's
+        /// creation. Absent while the cluster is scaled to zero
+        Gauge schedule_deadline_timestamp_seconds(namespace, etcd_cluster, schedule) 1;
         /// When a schedule last stored a snapshot
         Gauge schedule_last_success_timestamp_seconds(namespace, etcd_cluster, schedule) 1;
         /// 1 if the last sample restore of a schedule failed

@@ -21,6 +21,7 @@ pub const OF_OTHERS: &[&str] = &[
     "etcd_server_proposals_failed_total",
     "etcd_server_proposals_pending",
     "etcd_server_quota_backend_bytes",
+    "grpc_server_handled_total",
     "kubelet_volume_stats_available_bytes",
     "kubelet_volume_stats_capacity_bytes",
     "process_resident_memory_bytes",

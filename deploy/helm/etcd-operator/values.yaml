@@ -61,6 +61,12 @@ metrics:
   rules:
     # Alerts, explained in docs/alerts.md.
     enabled: false
+    # Names of alerts to leave out, such as EtcdDiskSlow.
+    disabled: []
+    # Labels for every alert, such as team: storage.
+    alertLabels: {}
+    # Address of the page docs/alerts.md, for each alert's runbook_url. A published chart defaults to the page of its release.
+    runbookUrl: ""
   dashboards:
     # ConfigMaps with two dashboards, for the sidecar of Grafana's chart.
     enabled: false

@@ -2,6 +2,7 @@
 //! and writes the schedule's status, as core decides.
 
 mod continuous;
+mod file_check;
 mod metrics;
 mod verification;
 
@@ -13,6 +14,7 @@ use etcd_operator_api::{
 };
 use etcd_operator_core::kinds::{
     continuous::ContinuousView,
+    file_check::due as check_due,
     snapshot::ClusterState,
     snapshot_schedule::{
         FilePod, FilePodState, ScheduleDecision, ScheduleReport, ScheduleView, ScheduledSnapshot,
@@ -43,7 +45,7 @@ use crate::{
 };
 
 pub(crate) use continuous::stored_revision;
-pub use metrics::{ScheduleMetrics, ScheduleReads};
+pub use metrics::{ScheduleMetrics, ScheduleReads, stale_time};
 
 /// Reconciles EtcdSnapshotSchedules.
 pub struct ScheduleReconciler(pub ControllerContext, pub resources::PodSettings);
@@ -80,12 +82,18 @@ impl Reconciler for ScheduleReconciler {
             return Ok(Requeue::Now);
         }
         let mut pods = self.pods(schedule);
-        pods.retain(|pod| verification::snapshot_of(pod).is_none() && !continuous::is_recorder(pod));
+        pods.retain(|pod| {
+            verification::snapshot_of(pod).or(file_check::snapshot_of(pod)).is_none()
+                && !continuous::is_recorder(pod)
+        });
         let finds = |pod: &Pod| pod.annotations().contains_key(labels::FINDS);
         // A terminating lookup Pod blocks nothing, because it has only read.
         let lookup = pods.iter().rfind(|pod| finds(pod) && pod.metadata.deletion_timestamp.is_none());
         let pod = pods.iter().rfind(|pod| !finds(pod));
         let view = self.view(schedule, &snapshots, [pod, lookup], recording, now);
+        if self.check_files(schedule, &snapshots, &view, recording, now).await? {
+            return Ok(Requeue::Now);
+        }
         let decided = next(&view, now, &|time| cron.after(time));
         let named = |name: &str| {
             let found = snapshots.iter().find(|snapshot| snapshot.name_any() == name);
@@ -129,7 +137,12 @@ impl Reconciler for ScheduleReconciler {
                 }
                 let pods = self.pods(schedule);
                 let pods = pods.iter().filter_map(|pod| agent(pod, None).due(now));
-                let due = report.due.into_iter().chain(view.verification.due(now)).chain(pods);
+                let due = report
+                    .due
+                    .into_iter()
+                    .chain(view.verification.due(now))
+                    .chain(check_due(&view, now))
+                    .chain(pods);
                 let due = due.chain(recording.map(|recording| recording.due(now))).min();
                 self.update_status(schedule, &snapshots, recording, spared_status(&view), report, now)
                     .await?;
@@ -227,6 +240,7 @@ impl ScheduleReconciler {
                 None => (spec.schedule.is_none() && snapshots.is_empty()).then_some(1),
             },
             records: spec.continuous.is_some(),
+            recorded_from: recording.and_then(ContinuousView::recorded_from),
             continuous: recording.and_then(|recording| recording.trouble(now)),
         }
     }
@@ -315,11 +329,19 @@ impl ScheduleReconciler {
         let report = ScheduleReport { message, ..report };
         let mut status = status(schedule, snapshots, &report, &to_api(now));
         status.spared = spared;
-        // A status that nothing refreshes would show a lag that is not true.
-        status.continuous = recording.map(|recording| continuous_status(&recording.status(now)));
+        let record = recording.map(|recording| recording.status(now));
+        let old = recording.and_then(|recording| recording.record.as_ref());
+        let cut = record.as_ref().zip(old).and_then(|(new, old)| new.describe_cut(old));
+        // A status that nothing refreshes would show a lag that is not true. But users suspend a schedule before a restore,
+        // and then need its windows.
+        let kept =
+            status.continuous.take().filter(|_| schedule.spec.suspend && schedule.spec.continuous.is_some());
+        status.continuous = record.as_ref().map(continuous_status).or(kept);
         let before = schedule.status.as_ref();
         let conditions = before.map(|before| before.conditions.as_slice()).unwrap_or_default();
-        self.0.update_status(schedule, before, &status, conditions, report.reason, report.message).await
+        self.0.update_status(schedule, before, &status, conditions, report.reason, report.message).await?;
+        cut.into_iter().for_each(|message| self.report_loss(schedule, message));
+        Ok(())
     }
 }
 
@@ -341,10 +363,14 @@ fn phase(snapshot: &EtcdSnapshot) -> Option<SnapshotPhase> {
     snapshot.status.as_ref().and_then(|status| status.phase)
 }
 
-/// Whether the snapshot is stored, and not from under the CORRUPT alarm.
+/// Whether the snapshot is stored, is not from under the CORRUPT alarm, and has its file.
 fn is_good(snapshot: &EtcdSnapshot) -> bool {
     let artifact = snapshot.status.as_ref().and_then(|status| status.artifact.as_ref());
-    artifact.is_some_and(|artifact| !artifact.corrupt_alarm)
+    artifact.is_some_and(|artifact| !artifact.corrupt_alarm) && !is_missing(snapshot)
+}
+
+fn is_missing(snapshot: &EtcdSnapshot) -> bool {
+    snapshot.status.as_ref().and_then(|status| status.artifact.as_ref()?.missing_since.as_ref()).is_some()
 }
 
 /// When the cluster's current data began: at its creation, its last recovery from lost quorum or its last restore. An expired
@@ -397,6 +423,7 @@ fn scheduled_snapshot(
         deletion_failed: artifact
             .and_then(|artifact| Some(from_timestamp(artifact.deletion_failed_at.as_ref()?.0))),
         spared_since: artifact.and_then(|artifact| Some(from_timestamp(artifact.spared_since.as_ref()?.0))),
+        file: file_check::stored_file(snapshot, schedule),
         state: progress(snapshot),
     }
 }
@@ -434,7 +461,10 @@ fn status(
     if let Some(newest) = snapshots.last() {
         status.last_schedule_time = due(newest).map(Time);
     }
-    if let Some(newest) = snapshots.iter().rev().find(|s| phase(s) == Some(SnapshotPhase::Complete)) {
+    status.last_success.take_if(|last| snapshots.iter().any(|s| s.name_any() == last.name && is_missing(s)));
+    if let Some(newest) =
+        snapshots.iter().rfind(|s| phase(s) == Some(SnapshotPhase::Complete) && !is_missing(s))
+    {
         let found = newest.status.as_ref();
         let artifact = found.and_then(|status| status.artifact.as_ref());
         status.last_success = Some(StoredSnapshot {

@@ -1,4 +1,5 @@
 # Alerts on etcd clusters and their operator, as a Prometheus rules file. Each is explained in docs/alerts.md.
+# The chart replaces that path in each runbook_url with the address of the page.
 #
 # The operator's metrics are aggregated by cluster, so that an alert keeps firing when another replica takes over.
 groups:
@@ -16,7 +17,7 @@ groups:
           summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has lost quorum and rejects writes
           cause: >-
             {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
-          runbook: docs/alerts.md#etcdquorumlost
+          runbook_url: docs/alerts.md#etcdquorumlost
 
       - alert: EtcdDatabaseFull
         expr: |
@@ -28,7 +29,7 @@ groups:
           severity: critical
         annotations:
           summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} rejects writes, because a database has reached its quota (NOSPACE alarm)
-          runbook: docs/alerts.md#etcddatabasefull
+          runbook_url: docs/alerts.md#etcddatabasefull
 
       - alert: EtcdNoVoterToSpare
         expr: |
@@ -42,7 +43,7 @@ groups:
           summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} will lose quorum if one more voter fails
           cause: >-
             {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
-          runbook: docs/alerts.md#etcdnovotertospare
+          runbook_url: docs/alerts.md#etcdnovotertospare
 
       - alert: EtcdClusterNeedsAttention
         expr: |
@@ -56,7 +57,7 @@ groups:
             {{ with printf "etcd_operator_cluster_condition{condition='Degraded', namespace='%s', etcd_cluster='%s'} != 0" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
           cause: >-
             {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
-          runbook: docs/alerts.md#etcdclusterneedsattention
+          runbook_url: docs/alerts.md#etcdclusterneedsattention
 
       - alert: EtcdChangeStuck
         expr: |
@@ -70,7 +71,7 @@ groups:
           summary: A change of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not finished within progressDeadlineSeconds
           cause: >-
             {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
-          runbook: docs/alerts.md#etcdchangestuck
+          runbook_url: docs/alerts.md#etcdchangestuck
 
       # Each retry replaces the reason RolledBack, for about pendingTimeoutSeconds at most. The end of the rollout resolves the alert.
       - alert: EtcdRolloutFailing
@@ -88,7 +89,7 @@ groups:
           severity: warning
         annotations:
           summary: A member of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} was rolled back, and the rollout has not finished
-          runbook: docs/alerts.md#etcdrolloutfailing
+          runbook_url: docs/alerts.md#etcdrolloutfailing
 
       # A change that is under way, waits by design or has an alert of its own is left out.
       - alert: EtcdEditNotApplied
@@ -106,7 +107,7 @@ groups:
           summary: An edit of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not reached its members
           cause: >-
             {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
-          runbook: docs/alerts.md#etcdeditnotapplied
+          runbook_url: docs/alerts.md#etcdeditnotapplied
 
       - alert: EtcdLearnerStuck
         expr: |
@@ -117,7 +118,7 @@ groups:
           severity: warning
         annotations:
           summary: A learner of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not been promoted to voter for {{ $value | humanizeDuration }}
-          runbook: docs/alerts.md#etcdlearnerstuck
+          runbook_url: docs/alerts.md#etcdlearnerstuck
 
       # The attempts of one snapshot take a quarter of an hour. The other alerts on backups are more precise.
       - alert: EtcdBackupFailing
@@ -130,17 +131,18 @@ groups:
           severity: warning
         annotations:
           summary: Backups of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} have been failing for 30 minutes
-          runbook: docs/alerts.md#etcdbackupfailing
+          runbook_url: docs/alerts.md#etcdbackupfailing
 
-      # The second scheduled snapshot may take 25 minutes.
+      # The deadline follows from the last stored snapshot and the schedule's own times, also while the schedule is suspended.
+      # The snapshot that is due at the deadline may take 25 minutes.
       - alert: EtcdBackupStale
-        expr: max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_stale) == 1
+        expr: time() - max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_deadline_timestamp_seconds) > 0
         for: 30m
         labels:
           severity: warning
         annotations:
-          summary: Schedule {{ $labels.schedule }} has stopped storing snapshots of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }}
-          runbook: docs/alerts.md#etcdbackupstale
+          summary: The backup of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has been stale for {{ $value | humanizeDuration }} (schedule {{ $labels.schedule }})
+          runbook_url: docs/alerts.md#etcdbackupstale
 
       # A recorder on a lost node is replaced within two minutes.
       - alert: EtcdBackupLagging
@@ -150,7 +152,7 @@ groups:
           severity: warning
         annotations:
           summary: The continuous backup of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} is {{ $value | humanizeDuration }} behind
-          runbook: docs/alerts.md#etcdbackuplagging
+          runbook_url: docs/alerts.md#etcdbackuplagging
 
       - alert: EtcdBackupGap
         expr: |
@@ -161,7 +163,7 @@ groups:
           severity: warning
         annotations:
           summary: The continuous backup of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has a new gap
-          runbook: docs/alerts.md#etcdbackupgap
+          runbook_url: docs/alerts.md#etcdbackupgap
 
       # The operator retries after an hour, so a transient fault raises no alert.
       - alert: EtcdBackupNotVerified
@@ -171,7 +173,7 @@ groups:
           severity: warning
         annotations:
           summary: Sample restores of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} fail (schedule {{ $labels.schedule }})
-          runbook: docs/alerts.md#etcdbackupnotverified
+          runbook_url: docs/alerts.md#etcdbackupnotverified
 
       # The operator warns once most of a certificate's lifetime is over, so short-lived certificates raise no alert.
       # The other reasons say why it cannot be renewed, and replace CertificateExpires in the condition.
@@ -185,7 +187,7 @@ groups:
           severity: warning
         annotations:
           summary: The {{ $labels.port }} certificate of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} expires in {{ $value | humanizeDuration }}
-          runbook: docs/alerts.md#etcdcertificateexpiressoon
+          runbook_url: docs/alerts.md#etcdcertificateexpiressoon
 
   # These need the metrics of the members. EtcdVolumeNearlyFull also needs those of the kubelets.
   # The chart's PodMonitor sets etcd_cluster. Selecting by it keeps other etcds out, such as that of the control plane.
@@ -200,7 +202,7 @@ groups:
           severity: warning
         annotations:
           summary: The database of etcd member {{ $labels.namespace }}/{{ $labels.pod }} has reached {{ $value | humanizePercentage }} of its quota
-          runbook: docs/alerts.md#etcddatabasenearquota
+          runbook_url: docs/alerts.md#etcddatabasenearquota
 
       # The window is shorter than `for`, so a single import raises no alert.
       - alert: EtcdDatabaseGrowsFast
@@ -215,7 +217,7 @@ groups:
           severity: warning
         annotations:
           summary: The database of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} will reach its quota within 4 hours at this rate
-          runbook: docs/alerts.md#etcddatabasegrowsfast
+          runbook_url: docs/alerts.md#etcddatabasegrowsfast
 
       - alert: EtcdVolumeNearlyFull
         expr: |
@@ -230,7 +232,7 @@ groups:
           severity: warning
         annotations:
           summary: The volume of etcd member {{ $labels.namespace }}/{{ $labels.pod }} has {{ $value | humanizePercentage }} free space left
-          runbook: docs/alerts.md#etcdvolumenearlyfull
+          runbook_url: docs/alerts.md#etcdvolumenearlyfull
 
       # 0.5 s is half of etcd's default election timeout.
       - alert: EtcdDiskSlow
@@ -247,7 +249,7 @@ groups:
           severity: warning
         annotations:
           summary: The disk of etcd member {{ $labels.namespace }}/{{ $labels.pod }} is slow. The p99 write latency is {{ $value | humanizeDuration }}
-          runbook: docs/alerts.md#etcddiskslow
+          runbook_url: docs/alerts.md#etcddiskslow
 
       # 0.1 s is etcd's default heartbeat interval. etcd takes only a few samples a minute, too few for a 99th percentile.
       - alert: EtcdPeerNetworkSlow
@@ -260,7 +262,7 @@ groups:
           severity: warning
         annotations:
           summary: A round trip between two members of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} takes about {{ $value | humanizeDuration }}
-          runbook: docs/alerts.md#etcdpeernetworkslow
+          runbook_url: docs/alerts.md#etcdpeernetworkslow
 
       # A member also counts a change when it finds the same leader again. The median ignores one such member.
       # The limit leaves room for a few rollouts, each of which moves the leader.
@@ -272,7 +274,7 @@ groups:
           severity: warning
         annotations:
           summary: The leader of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has changed about {{ $value | printf "%.0f" }} times in 15 minutes
-          runbook: docs/alerts.md#etcdleaderunstable
+          runbook_url: docs/alerts.md#etcdleaderunstable
 
       # The window is shorter than `for`, so one election raises no alert. Other alerts cover members without a leader.
       - alert: EtcdWritesFail
@@ -285,7 +287,7 @@ groups:
           severity: warning
         annotations:
           summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has a leader, but {{ $value | printf "%.0f" }} writes a minute fail
-          runbook: docs/alerts.md#etcdwritesfail
+          runbook_url: docs/alerts.md#etcdwritesfail
 
   - name: etcd-operator
     rules:
@@ -296,7 +298,7 @@ groups:
           severity: critical
         annotations:
           summary: No etcd operator replica is the leader, so no member is repaired or replaced
-          runbook: docs/alerts.md#etcdoperatornotworking
+          runbook_url: docs/alerts.md#etcdoperatornotworking
 
       - alert: EtcdShardWithoutOwner
         expr: max by (shard) (etcd_operator_shard_owned) == 0
@@ -305,7 +307,7 @@ groups:
           severity: critical
         annotations:
           summary: No etcd operator replica owns shard {{ $labels.shard }}, so its clusters are not repaired
-          runbook: docs/alerts.md#etcdshardwithoutowner
+          runbook_url: docs/alerts.md#etcdshardwithoutowner
 
       - alert: EtcdOperatorFails
         expr: sum by (actor) (increase(etcd_operator_actor_restarts_total[15m])) > 0
@@ -313,4 +315,4 @@ groups:
           severity: warning
         annotations:
           summary: An actor or controller of the etcd operator ({{ $labels.actor }}) crashed and was restarted
-          runbook: docs/alerts.md#etcdoperatorfails
+          runbook_url: docs/alerts.md#etcdoperatorfails

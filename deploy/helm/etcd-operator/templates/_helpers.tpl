@@ -103,3 +103,31 @@ A flag in extraArgs overrides watchNamespaces, so the list is not known then.
 {{- end }}
 {{- join "," $missing }}
 {{- end }}
+
+{{/* files/alerts.yaml with the values of metrics.rules applied. A published chart has the home of the manual. */}}
+{{- define "etcd-operator.rules" -}}
+{{- $values := .Values.metrics.rules }}
+{{- $page := "docs/alerts.md" }}
+{{- $url := $values.runbookUrl | default (ternary $page (printf "%s/blob/v%s/%s" .Chart.Home .Chart.AppVersion $page) (empty .Chart.Home)) }}
+{{- $disabled := $values.disabled | default list }}
+{{- $unknown := $disabled }}
+{{- $groups := list }}
+{{- range $group := (.Files.Get "files/alerts.yaml" | fromYaml).groups }}
+{{- $rules := list }}
+{{- range $rule := $group.rules }}
+{{- $unknown = without $unknown $rule.alert }}
+{{- if not (has $rule.alert $disabled) }}
+{{- $_ := set $rule.annotations "runbook_url" (replace $page $url $rule.annotations.runbook_url) }}
+{{- $_ := set $rule "labels" (mergeOverwrite $rule.labels ($values.alertLabels | default dict)) }}
+{{- $rules = append $rules $rule }}
+{{- end }}
+{{- end }}
+{{- if $rules }}
+{{- $groups = append $groups (set $group "rules" $rules) }}
+{{- end }}
+{{- end }}
+{{- with $unknown }}
+{{- fail (printf "metrics.rules.disabled names no alert of this chart: %s. See docs/alerts.md" (join ", " .)) }}
+{{- end }}
+{{- toYaml (dict "groups" $groups) }}
+{{- end }}

@@ -87,7 +87,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
+  {{- include "etcd-operator.rules" . | nindent 2 }}
 {{- end }}
 {{- if (.Values.metrics.dashboards).enabled }}
 {{- range $path, $text := .Files.Glob "files/dashboards/*.json" }}

@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 
-use etcd_operator_api::{EtcdCluster, EtcdSnapshotSchedule, conditions};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshotSchedule};
 use etcd_operator_core::{
     kinds::{continuous::ContinuousRecord, snapshot_schedule::stale_at},
     time::Time,
@@ -13,7 +13,7 @@ use kube::ResourceExt;
 
 use crate::{
     access::scope::Scope,
-    controllers::cron::CronSchedule,
+    controllers::cron::{CronSchedule, created},
     convert::{continuous, time::from_timestamp},
 };
 
@@ -30,8 +30,8 @@ pub struct ScheduleMetrics {
     pub stored: Option<Time>,
     /// When a sample restore last passed.
     pub verified: Option<Time>,
-    /// Whether the schedule has missed two runs, or its cron expression is invalid.
-    pub stale: bool,
+    /// The schedule's [`stale_time`]. None while its cluster is scaled to zero, because the data does not change.
+    pub stale_at: Option<Time>,
     /// Whether the last sample restore failed. None if verification is off.
     pub verification_failed: Option<bool>,
     /// Its continuous backup, if that should be running.
@@ -40,12 +40,12 @@ pub struct ScheduleMetrics {
 
 /// The source of the schedules' metrics.
 pub trait ScheduleReads: Debug + Send + Sync {
-    /// The metrics of every schedule at this time.
-    fn schedules(&self, now: Time) -> Vec<ScheduleMetrics>;
+    /// The metrics of every schedule.
+    fn schedules(&self) -> Vec<ScheduleMetrics>;
 }
 
 impl ScheduleReads for Scope {
-    fn schedules(&self, now: Time) -> Vec<ScheduleMetrics> {
+    fn schedules(&self) -> Vec<ScheduleMetrics> {
         let mut all = Vec::new();
         for (namespace, name) in self.stores.keys::<EtcdSnapshotSchedule>() {
             if let Some(head) = self.stores.head::<EtcdSnapshotSchedule>(&namespace, &name)
@@ -54,38 +54,41 @@ impl ScheduleReads for Scope {
             {
                 let cluster = self.stores.get::<EtcdCluster>(&namespace, cluster);
                 let paused = cluster.is_some_and(|cluster| cluster.spec.replicas == 0);
-                all.push(schedule_metrics(&schedule, paused, now));
+                all.push(schedule_metrics(&schedule, paused));
             }
         }
         all
     }
 }
 
-fn schedule_metrics(schedule: &EtcdSnapshotSchedule, paused: bool, now: Time) -> ScheduleMetrics {
-    let (spec, status) = (&schedule.spec, schedule.status.as_ref());
-    let stored =
-        status.and_then(|status| Some(from_timestamp(status.last_success.as_ref()?.stored_at.as_ref()?.0)));
-    let since = stored
-        .or_else(|| schedule.creation_timestamp().map(|time| from_timestamp(time.0)))
-        .unwrap_or_default();
+fn stored_at(schedule: &EtcdSnapshotSchedule) -> Option<Time> {
+    Some(from_timestamp(schedule.status.as_ref()?.last_success.as_ref()?.stored_at.as_ref()?.0))
+}
+
+/// When the schedule's backup becomes stale, whether or not the schedule is suspended. Without a stored snapshot the time counts
+/// from the schedule's creation. An invalid cron expression makes the backup stale at once.
+pub fn stale_time(schedule: &EtcdSnapshotSchedule) -> Time {
+    let since = stored_at(schedule).unwrap_or_else(|| created(schedule));
     let cron = CronSchedule::of_snapshots(schedule).ok();
-    let limit = cron.and_then(|cron| stale_at(since, &|time| cron.after(time)));
-    // As after a suspension. This ends when the next snapshot is due, so also if the controller cannot write.
-    let is_on_track = status.is_some_and(|status| {
-        conditions::is_true(&status.conditions, conditions::READY)
-            && status.next_schedule_time.as_ref().is_some_and(|due| from_timestamp(due.0) > now)
-    });
+    cron.and_then(|cron| stale_at(since, &|time| cron.after(time))).unwrap_or(since)
+}
+
+fn schedule_metrics(schedule: &EtcdSnapshotSchedule, paused: bool) -> ScheduleMetrics {
+    let (spec, status) = (&schedule.spec, schedule.status.as_ref());
     let failed = status.is_some_and(|status| status.failed_verification.is_some());
     ScheduleMetrics {
         namespace: schedule.namespace().unwrap_or_default(),
         name: schedule.name_any(),
         cluster: spec.cluster_ref.name.clone(),
-        stored,
+        stored: stored_at(schedule),
         verified: status
             .and_then(|status| Some(from_timestamp(status.last_verified.as_ref()?.finished_at.0))),
-        stale: !spec.suspend && !paused && !is_on_track && limit.is_none_or(|limit| limit <= now),
+        stale_at: (!paused).then(|| stale_time(schedule)),
         verification_failed: spec.verify.is_some().then_some(failed),
-        continuous: status.and_then(|status| status.continuous.as_ref()).map(continuous::record),
+        continuous: status
+            .and_then(|status| status.continuous.as_ref())
+            .filter(|_| !spec.suspend)
+            .map(continuous::record),
     }
 }
 
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_is_stale_after_two_missed_times_unless_suspended_or_paused() {
+    fn a_backup_is_stale_after_two_missed_times_even_if_suspended_unless_paused() {
         let now = from_timestamp("2026-01-05T12:00:00Z".parse().unwrap());
         for (times, suspend, paused, stored, stale) in [
             ("@daily", false, false, Some("2026-01-04T00:00:09Z"), false),
@@ -104,25 +107,17 @@ mod tests {
             ("@daily", false, false, None, true),
             ("@monthly", false, false, None, false),
             ("0 25 * * *", false, false, None, true),
-            ("@daily", true, false, None, false),
+            ("@daily", true, false, None, true),
+            ("@daily", true, false, Some("2026-01-02T00:00:09Z"), true),
+            ("@weekly", true, false, Some("2026-01-02T00:00:09Z"), false),
             ("@daily", false, true, None, false),
         ] {
             let schedule = json!({"metadata": {"name": "nightly", "creationTimestamp": "2026-01-01T00:00:00Z"},
                 "spec": {"clusterRef": {"name": "db"}, "schedule": times, "suspend": suspend, "destination": {}},
                 "status": {"lastSuccess": {"name": "one", "storedAt": stored}}});
             let typed: EtcdSnapshotSchedule = serde_json::from_value(schedule.clone()).unwrap();
-            assert_eq!(schedule_metrics(&typed, paused, now).stale, stale, "{schedule}");
+            let stale_at = schedule_metrics(&typed, paused).stale_at;
+            assert_eq!(stale_at.is_some_and(|at| at <= now), stale, "{schedule}");
         }
-    }
-
-    #[test]
-    fn a_schedule_that_was_suspended_is_not_stale_before_its_next_time() {
-        let schedule = json!({"metadata": {"name": "nightly", "creationTimestamp": "2026-01-01T00:00:00Z"},
-            "spec": {"clusterRef": {"name": "db"}, "schedule": "@daily", "destination": {}},
-            "status": {"nextScheduleTime": "2026-01-06T00:00:00Z", "conditions": [{"type": "Ready", "status": "True",
-                "reason": "ScheduleActive", "message": "", "lastTransitionTime": "2026-01-05T00:00:00Z"}]}});
-        let schedule: EtcdSnapshotSchedule = serde_json::from_value(schedule).unwrap();
-        let at = |time: &str| schedule_metrics(&schedule, false, from_timestamp(time.parse().unwrap())).stale;
-        assert!(!at("2026-01-05T12:00:00Z") && at("2026-01-06T00:00:01Z"));
     }
 }

@@ -85,6 +85,8 @@ async fn every_panel_has_data_after_a_cluster_has_grown_healed_and_rolled() {
     let mut panels = queries::shipped();
     // Grafana itself answers label_values.
     panels.retain(|(place, query)| place.contains(".json") && !query.starts_with("label_values"));
+    // This cluster has no backups. The tests of `actors/metrics/schedules.rs` show that these series are exported.
+    panels.retain(|(_, query)| !query.contains("etcd_operator_schedule"));
     assert!(panels.len() > 40, "{panels:?}");
     for (place, query) in panels {
         let shows = async || has_data(&scene, &server, &query).await;

@@ -220,6 +220,39 @@ fn everything() -> Value {
 }
 
 #[test]
+fn values_disable_an_alert_add_labels_and_rebase_the_runbooks() {
+    let rendered = |mut rules: Value| {
+        rules["enabled"] = json!(true);
+        render(
+            &tool("helm"),
+            &json!({"image": {"repository": "example/operator"}, "metrics": {"rules": rules}}),
+        )
+    };
+    let url = "https://wiki.example/etcd";
+    let objects = rendered(
+        json!({"disabled": ["EtcdDiskSlow"], "alertLabels": {"team": "storage"}, "runbookUrl": url}),
+    )
+    .unwrap();
+    let groups = get(&objects, "PrometheusRule", "etcd-operator")["spec"]["groups"].as_array().unwrap();
+    let alerts = Vec::from_iter(groups.iter().flat_map(|group| group["rules"].as_array().unwrap().clone()));
+    let mut expected = queries::alerts();
+    expected.retain(|alert| alert["alert"] != "EtcdDiskSlow");
+    for alert in &mut expected {
+        let anchor = alert["alert"].as_str().unwrap().to_lowercase();
+        alert["annotations"]["runbook_url"] = json!(format!("{url}#{anchor}"));
+        alert["labels"]["team"] = json!("storage");
+    }
+    assert_eq!(alerts, expected);
+    for (rules, named) in [
+        (json!({"disabled": ["EtcdDiskSlo"]}), "EtcdDiskSlo"),
+        (json!({"alertLabels": {"my-team": "a"}}), "my-team"),
+        (json!({"runbookUrl": "wiki/etcd"}), "runbookUrl"),
+    ] {
+        assert!(rendered(rules).unwrap_err().contains(named), "{named}");
+    }
+}
+
+#[test]
 fn with_everything_on_each_object_is_one_that_the_api_knows() {
     let helm = tool("helm");
     let rendered = render(&helm, &everything()).unwrap();

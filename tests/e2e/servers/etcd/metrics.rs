@@ -35,7 +35,10 @@ async fn measures_what_is_asked(version: &str) {
     let server = Server::seed(version, &[]).await;
     let page = get(&server, "/metrics");
     // The time between members has no series where there is one member.
-    for name in OF_OTHERS.iter().filter(|name| name.starts_with("etcd_") && !name.contains("_peer_")) {
+    for name in OF_OTHERS
+        .iter()
+        .filter(|name| (name.starts_with("etcd_") || name.starts_with("grpc_")) && !name.contains("_peer_"))
+    {
         assert!(page.contains(&format!("\n{name}")), "etcd {version} has no {name}");
     }
 }
