@@ -7,12 +7,16 @@ use etcd_operator_core::{
     reconcile::earliest,
     situation::ClusterSituation,
     time::Time,
-    topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
+    topics::{
+        halt::awaits_member_removal, membership::pause::is_paused, recovery::restore_in_place::is_fencing,
+    },
 };
 
 use crate::{children::Children, messages::GuardMsg};
 
 const SOON: Duration = Duration::from_secs(1);
+/// A user who has removed the member that halts the cluster waits for the operator to notice.
+const WHILE_HALTED: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct ListRefresh {
@@ -23,16 +27,17 @@ fn has_members(s: &ClusterSituation) -> bool {
     s.cluster.recorded.cluster_id.is_some() && !is_paused(s)
 }
 
-/// The requeue delay while the cluster has members and no list.
+/// The requeue delay while the cluster has members and no list, or a list that halts it.
 pub(super) fn awaited(s: &ClusterSituation) -> Option<Duration> {
-    (has_members(s) && s.list.list().is_none()).then_some(SOON)
+    let delay = s.list.list().map_or(Some(SOON), |_| awaits_member_removal(s).then_some(WHILE_HALTED));
+    delay.filter(|_| has_members(s))
 }
 
 impl ListRefresh {
-    /// Asks every second while there is no list or a restore is fencing the members, else at each resync. While the cluster is
-    /// idle, the heartbeats read the list.
+    /// Asks every second while a restore is fencing the members, as often as the list is [`awaited`], or else at each resync.
+    /// While the cluster is idle, the heartbeats read the list.
     pub(super) fn step(&mut self, children: &Children, s: &ClusterSituation, is_idle: bool) {
-        let every = if s.list.list().is_none() || is_fencing(s) { SOON } else { RESYNC_INTERVAL };
+        let every = if is_fencing(s) { SOON } else { awaited(s).unwrap_or(RESYNC_INTERVAL) };
         let is_due = self.requested_at.is_none_or(|at| !is_idle && s.now.since(at) >= earliest(every));
         if is_due && has_members(s) {
             self.requested_at = Some(s.now);

@@ -4,6 +4,7 @@
 //! only with stable messages: addresses, ports, counters and times belong in the log.
 
 pub use etcd_operator_core::condition::ConditionStatus as Status;
+use etcd_operator_core::condition::punctuate;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 
 use crate::Reason;
@@ -27,7 +28,8 @@ pub const CLIENTS_READY: &str = "ClientsReady";
 /// EtcdMember: etcd has accepted the member.
 pub const JOINED: &str = "Joined";
 /// EtcdMember: a started voter that answers a linearizable read. EtcdSnapshot, EtcdDefrag: done. EtcdSnapshotSchedule and
-/// EtcdDefragPolicy: what is due is done. EtcdCluster: it matches its spec and is healthy, or paused.
+/// EtcdDefragPolicy: what is due is done. EtcdCluster: it matches its spec, is healthy and has a Ready Pod behind its client
+/// Service, or it is scaled to zero.
 pub const READY: &str = "Ready";
 /// Every kind: the operator is working towards Ready. See [`crate::readiness`].
 pub const RECONCILING: &str = "Reconciling";
@@ -105,7 +107,7 @@ pub fn upsert(
         type_: kind.to_owned(),
         status: status.as_str().to_owned(),
         reason: reason.as_str().to_owned(),
-        message: cut(message.into(), LONGEST_MESSAGE),
+        message: cut(punctuate(&message.into()), LONGEST_MESSAGE),
         observed_generation: generation,
         last_transition_time: now.clone(),
     };
@@ -229,6 +231,13 @@ mod tests {
         let in_context = qualify(text, "shop", " --context a");
         assert_eq!(qualify(&once, "shop", " --context a"), in_context);
         assert_eq!(qualify(&in_context, "shop", " --context a"), in_context);
+    }
+
+    #[test]
+    fn no_full_stop_follows_a_question_in_a_message() {
+        let (mut conditions, message) = (Vec::new(), "Did you mean 400Mi?. spec.resources");
+        upsert(&mut conditions, DEGRADED, Status::True, Reason::InvalidSpec, message, None, &at(1));
+        assert_eq!(conditions[0].message, "Did you mean 400Mi? spec.resources");
     }
 
     #[test]

@@ -116,23 +116,43 @@ impl Readiness<'_> {
 }
 
 /// Derives all kstatus fields of an EtcdCluster. `accepted` is whether the other conditions describe the spec of this
-/// generation.
-pub fn of_cluster(status: &mut EtcdClusterStatus, accepted: bool, generation: Option<i64>, now: &Time) {
-    let (state, (reason, message)) = judge(status, accepted, generation);
+/// generation. `lasting` is a reason that may pass by itself at other times, but does not now. `has_endpoint` is whether the
+/// client Service selects a Ready Pod.
+pub fn of_cluster(
+    status: &mut EtcdClusterStatus,
+    accepted: bool,
+    lasting: Option<Reason>,
+    has_endpoint: bool,
+    generation: Option<i64>,
+    now: &Time,
+) {
+    let (state, (reason, message)) = match judge(status, accepted, lasting, generation) {
+        (State::Idle, (reason, _)) if !has_endpoint && reason != Reason::Paused => {
+            (State::Reconciling, (Reason::InProgress, "the client Service has no Ready Pod yet".to_owned()))
+        }
+        judged => judged,
+    };
     let ready = (state == State::Idle).into();
     upsert(&mut status.conditions, READY, ready, reason, message.as_str(), generation, now);
     let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
     Readiness { conditions, observed_generation, generation, now }.set(state, reason, &message);
 }
 
-fn judge(status: &EtcdClusterStatus, accepted: bool, generation: Option<i64>) -> (State, (Reason, String)) {
+fn judge(
+    status: &EtcdClusterStatus,
+    accepted: bool,
+    lasting: Option<Reason>,
+    generation: Option<i64>,
+) -> (State, (Reason, String)) {
     // A condition keeps its previous value while its state is unknown, even after an edit of the spec.
     let current = |kind| find(&status.conditions, kind).filter(|c| c.observed_generation == generation);
     let [available, progressing, degraded] = [AVAILABLE, PROGRESSING, DEGRADED].map(current);
     let is = |condition: Option<&Condition>, value: &str| condition.is_some_and(|c| c.status == value);
     let progress = reason(progressing);
 
-    let stalls = |condition: &Option<&Condition>| STALL_A_CLUSTER.contains(&reason(*condition));
+    let stalls = |condition: &Option<&Condition>| {
+        STALL_A_CLUSTER.contains(&reason(*condition)) || lasting == Some(reason(*condition))
+    };
     // The deadline of an earlier spec says nothing about the spec that corrects it.
     let overdue = accepted && matches!(progress, Reason::BootstrapFailed | Reason::DeadlineExceeded);
     let unfinished = !accepted || status.progress_deadline.is_some();

@@ -51,6 +51,9 @@ pub trait Credentials: Send + Sync {
     fn required(&self) -> BoxFuture<'_, Result<Option<Token>, EtcdFailure>> {
         Box::pin(async { Ok(None) })
     }
+
+    /// Records that a voter has answered both Status and a linearizable read.
+    fn note_probe_allowed(&self) {}
 }
 
 /// A fixed token, or none for a cluster without auth.

@@ -81,6 +81,10 @@ impl Etcd {
         &self.channels
     }
 
+    pub(crate) fn credentials(&self) -> &dyn Credentials {
+        &*self.credentials
+    }
+
     pub(crate) fn dialer(&self) -> &Dialer {
         &self.dialer
     }

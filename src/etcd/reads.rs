@@ -118,6 +118,9 @@ impl EtcdReads for Etcd {
                 }
                 served => (status, served),
             };
+            if matches!(served, Ok(Some(_))) {
+                self.credentials().note_probe_allowed();
+            }
             // Status and the read may have used two connections. Both answers must come from the same member.
             let expected = Responder { cluster_id: status.cluster_id, member_id: status.member_id };
             let linearizable = served.is_ok_and(|by| by.is_none_or(|by| by == expected));

@@ -425,6 +425,14 @@ impl Credentials for Session {
     fn required(&self) -> BoxFuture<'_, Result<Option<Token>, EtcdFailure>> {
         Box::pin(self.renew(None, None))
     }
+
+    /// Without a token, this shows that authentication was turned off, so a failed login no longer matters.
+    fn note_probe_allowed(&self) {
+        let mut held = self.held();
+        if held.token.is_none() {
+            held.failed = None;
+        }
+    }
 }
 
 impl RootAccess for Session {

@@ -129,6 +129,26 @@ async fn a_member_that_no_object_accounts_for_stops_all_effects_until_a_person_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_removal_of_an_unexplained_member_is_noticed_within_seconds() {
+    let world = World::with_formed(3).await;
+    let uid = world.key("c").uid;
+    let land = |call: Call| {
+        let now = world.now();
+        world.at(|s| {
+            let n = s.etcd.instances.iter().position(|i| i.of == uid).unwrap();
+            s.etcd.land(n, &call, now).unwrap()
+        })
+    };
+    for halted_for in [1, 60, 65, 70] {
+        let stranger = land(Call::Add("http://stranger.elsewhere:2380".into()));
+        world.until("the halt", secs(120), |w| w.degraded("c") == "UnexplainedMember").await;
+        world.run_for(secs(halted_for)).await;
+        land(Call::Remove(stranger));
+        world.until("the end of the halt", secs(10), |w| w.degraded("c") != "UnexplainedMember").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_paused_cluster_sees_no_effect_and_goes_on_afterwards() {
     let world = World::with_formed(1).await;
     world.pause("c", true);

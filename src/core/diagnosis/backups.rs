@@ -25,6 +25,18 @@ pub fn failing_backups(all: &[BackupView]) -> Option<String> {
     (!messages.is_empty()).then(|| messages.join(". "))
 }
 
+/// The message for those that fail for a cause that a lost quorum does not explain. A restore may depend on them.
+pub(super) fn failing_in_store(all: &[BackupView]) -> Option<String> {
+    use Reason::*;
+    let needs_etcd = |backup: &BackupView| {
+        matches!(
+            backup.ready,
+            Some((BackupLagging | SnapshotFailed | SnapshotRetried | SnapshotSkipped | StaleBackup, _))
+        )
+    };
+    failing_backups(&Vec::from_iter(all.iter().filter(|backup| !needs_etcd(backup)).cloned()))
+}
+
 /// Whether a message from [`failing_backups`] names a backup with this reason. The condition BackupsFailing stores only the message.
 pub fn names_backup_reason(message: &str, reason: Reason) -> bool {
     message.contains(&format!(" says {reason}: "))

@@ -12,7 +12,10 @@ pub use conditions::{ConditionType, problem, problem_of};
 pub use observed::{Expiry, OperatorState, Surroundings};
 
 use crate::{
-    condition::Condition, ids::MemberName, reason::Reason, situation::ClusterSituation,
+    condition::{Condition, punctuate},
+    ids::MemberName,
+    reason::Reason,
+    situation::ClusterSituation,
     topics::membership::adoption,
 };
 
@@ -60,7 +63,7 @@ pub struct Finding {
 
 impl Finding {
     fn new(rank: Rank, severity: Severity, reason: Reason, message: impl Into<String>) -> Self {
-        Self { severity, reason, members: Vec::new(), message: message.into(), rank }
+        Self { severity, reason, members: Vec::new(), message: punctuate(&message.into()), rank }
     }
 
     fn about(self, member: &MemberName) -> Self {
@@ -106,6 +109,15 @@ pub fn diagnose(
     let mut all = observed::faults(s, surroundings);
     all.extend(reported);
     all.extend(observed::others(s, surroundings));
+    if all.iter().any(|finding| finding.severity == Severity::Outage && NO_QUORUM.contains(&finding.reason)) {
+        // No snapshot or write can be read, so neither the recorder nor the store is to blame.
+        all.retain(|finding| finding.reason != Reason::BackupFailing);
+        let damaged = surroundings.backups.as_deref().and_then(backups::failing_in_store);
+        all.extend(
+            damaged
+                .map(|message| Finding::new(Rank::Aside, Severity::Warning, Reason::BackupFailing, message)),
+        );
+    }
     if adoption::is_migrating(s) {
         all.retain(|finding| finding.reason == Reason::ReconcilePaused);
     }
@@ -118,6 +130,14 @@ pub fn diagnose(
     }
     all
 }
+
+const NO_QUORUM: [Reason; 5] = [
+    Reason::QuorumLost,
+    Reason::ClusterUnreachable,
+    Reason::AllMembersLost,
+    Reason::Recovering,
+    Reason::RestoringInPlace,
+];
 
 const PLANNED: [Reason; 4] =
     [Reason::WaitingForSeed, Reason::AuthPending, Reason::Dormant, Reason::MemberWoken];

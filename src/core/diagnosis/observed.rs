@@ -64,6 +64,8 @@ pub struct Surroundings {
     pub expiry: Option<Expiry>,
     /// The schedules, and the newest snapshot outside of them. None if they cannot be read.
     pub backups: Option<Vec<BackupView>>,
+    /// When the last snapshot of each schedule becomes stale, by [`BackupView::object`].
+    pub stale_at: BTreeMap<String, Time>,
     /// The PVCs of this cluster's name that no member uses.
     pub retained: Vec<String>,
 }
@@ -164,6 +166,7 @@ pub(super) fn others(s: &ClusterSituation, around: &Surroundings) -> Vec<Finding
     let backups = around.backups.as_deref();
     let asides = [
         backups.and_then(failing_backups).map(|message| (Reason::BackupFailing, message)),
+        stale_backup(s, around).map(|message| (Reason::StaleBackup, message)),
         nospace::pressure(s),
         expires_soon(s, around),
         crowded(s),
@@ -173,6 +176,23 @@ pub(super) fn others(s: &ClusterSituation, around: &Surroundings) -> Vec<Finding
         hints(s, around).map(|(reason, message)| Finding::new(Rank::Aside, Severity::Hint, reason, message)),
     );
     all
+}
+
+/// The schedules that report no failure, and whose last snapshot is too old. The data of a paused cluster does not change.
+fn stale_backup(s: &ClusterSituation, around: &Surroundings) -> Option<String> {
+    let message = |backup: &BackupView| {
+        let object = &backup.object;
+        let since = around.stale_at.get(object).filter(|at| **at <= s.now && s.cluster.replicas > 0)?.date();
+        match backup.ready.as_ref()?.0 {
+            Reason::ScheduleSuspended => Some(format!(
+                "{object} is suspended, and its backup has been stale since {since}. Set its spec.suspend to false"
+            )),
+            Reason::ScheduleActive => Some(format!("the backup of {object} has been stale since {since}")),
+            _ => None,
+        }
+    };
+    let messages = Vec::from_iter(around.backups.iter().flatten().filter_map(message));
+    (!messages.is_empty()).then(|| messages.join(". "))
 }
 
 fn operator(s: &ClusterSituation, around: &Surroundings) -> Option<(Reason, String)> {
@@ -309,7 +329,7 @@ fn hints(s: &ClusterSituation, around: &Surroundings) -> impl Iterator<Item = (R
             Reason::VolumesRetained,
             (!around.retained.is_empty()).then(|| format!("PVC {}", around.retained.join(", "))),
         ),
-        (Reason::NoBackup, unsaved),
+        (Reason::NoBackup, unsaved.filter(|_| stale_backup(s, around).is_none())),
     ];
     all.into_iter().filter_map(|(reason, message)| Some((reason, message?)))
 }

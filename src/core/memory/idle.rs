@@ -10,6 +10,7 @@ use crate::{
     evidence::canary,
     health,
     links::Peers,
+    login::Login,
     situation::{ClusterSituation, MemberFacts},
     status::{Report, report},
     topics::{
@@ -63,7 +64,10 @@ pub(super) fn is_awaited(s: &ClusterSituation, m: &MemberFacts) -> bool {
         false => health::is_on_trial(s) || s.staying().any(|m| drift::due(s, m).is_some()),
     };
     let gates = || s.voters().all(|m| m.probe.serves()) && (s.restarting().is_some() || rolls());
+    // A user may turn authentication off. A member that does not serve is probed often anyway.
+    let may_open = s.login == Login::Refused && m.probe.serves();
     s.has_alarm(Alarm::NoSpace)
+        || may_open
         || downgrade::awaits_status(&s.cluster, m)
         || health::is_in_doubt(s, m)
         || canary::needs_peers(s, m)

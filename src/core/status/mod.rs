@@ -39,7 +39,7 @@ use crate::{
         maintenance::nospace,
         membership::{adoption, bootstrap, pause},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
-        resources::pdb,
+        resources::{owned_objects, pdb},
         rollout::{budget, pause::turn},
         target::{self, Resolution},
         tls::{mtls_removal, repair, rotation, self_signed},
@@ -72,6 +72,10 @@ pub struct Report {
     pub versions: Vec<EtcdVersion>,
     /// Whether the recorded target is the whole spec, apart from what waits for the maintenance window.
     pub accepted: bool,
+    /// A reason in the conditions that may pass by itself at other times, but does not now.
+    pub lasting: Option<Reason>,
+    /// Whether the client Service selects a Ready Pod. The kubelet may call a Pod Ready seconds after its member serves.
+    pub has_endpoint: bool,
     /// When the members' certificates expire.
     pub certificates: BTreeMap<Port, Time>,
     /// Whether etcd asks for a password as the spec wants it to.
@@ -154,6 +158,8 @@ fn report_as_recorded(s: &ClusterSituation) -> (Report, ClusterGauges) {
         db_size: leader(s).and_then(|m| m.probe.status()).map(|status| status.db_size),
         versions: running_versions(s),
         accepted,
+        lasting: from_snapshot::lasting_failure(s),
+        has_endpoint: owned_objects::has_endpoint(s),
         certificates: Port::ALL
             .iter()
             .filter_map(|port| Some((*port, rotation::expires(s, *port)?)))

@@ -1,6 +1,8 @@
 //! The condition Progressing: a change is in progress and within its deadline.
 //!
 //! Without a deadline, the target was already reached. Degraded reports whatever has failed since.
+//!
+//! The first sentence of a message names the step, briefly and without advice. The plugin shows the rest only if the step is late.
 
 use super::{
     Fact, ReasonMessage, StatusInput, adopting, all_members_lost, bootstrap_failed, certificates_missing,
@@ -88,7 +90,10 @@ fn restore_held_back(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn restoring_in_place(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let (reason, message) = restore_in_place::progress(case.s, case.record)?;
     let grows = case.record.in_place.as_ref()?.stage == RestoreStage::Growing && case.s.staged.is_none();
-    Some((reason, if grows { format!("{message}: {}", progress_message(case)) } else { message }))
+    Some((
+        reason,
+        if grows { format!("the restored cluster grows: {}", progress_message(case)) } else { message },
+    ))
 }
 
 fn restore_expired(case: &StatusInput<'_>) -> Option<ReasonMessage> {
@@ -163,15 +168,14 @@ fn tls_changes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     } else {
         ". With OnDelete, delete each Pod in turn. A member in memory loses its copy of the data"
     };
-    Some((Reason::TlsChanging, format!("{message}: {}{by_hand}", progress_message(case))))
+    Some((Reason::TlsChanging, format!("{}. In this rollout, {message}{by_hand}", progress_message(case))))
 }
 
 /// Until then, the cluster must not look safe to delete.
 fn retaining(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let object = case.s.cluster.unretained.as_ref().filter(|_| is_settled(case))?;
-    let message = format!(
-        "{object} still has an owner, and would be deleted with the cluster. The operator removes the owner"
-    );
+    let message =
+        format!("the owner of {object} is being removed. Until then, it would be deleted with the cluster");
     Some((Reason::InProgress, message))
 }
 
@@ -325,16 +329,16 @@ fn step(case: &StatusInput<'_>) -> String {
     match case.s.restarting() {
         Some(m) => {
             let why = match m.member.permit.as_ref().map(|permit| permit.reason) {
-                Some(Reason::ClientRemoved) => "to close the connections of a removed client",
-                Some(Reason::RestartRequested) => "as the annotation restarted-at asks",
+                Some(Reason::ClientRemoved) => "to drop a removed client",
+                Some(Reason::RestartRequested) => "on request. The request is the annotation restarted-at",
                 Some(Reason::CertificatesChanged) => "with other certificates",
-                Some(Reason::VoterMoves) => "to leave a node that it shares with another voter",
+                Some(Reason::VoterMoves) => "on another node. It shares its node with another voter",
                 _ => "with the changed spec",
             };
             format!("member {} is being restarted {why}", m.member.name)
         }
         None if matches!(case.next, ClusterDecision::Act(ClusterAction::PadLog { .. })) => {
-            "the operator pads etcd's raft log, so that members can replay it safely when they restart. If this takes minutes, see the operator's log".into()
+            "the operator pads etcd's raft log. Members can then replay it safely when they restart. If this takes minutes, see the operator's log".into()
         }
         None => volume_expansion::message(case.s)
             .filter(|_| case.next == ClusterDecision::Settled)

@@ -104,6 +104,11 @@ pub(crate) fn is_halted_anyway(s: &ClusterSituation) -> bool {
     halts(s).any(|halt| !matches!(halt, Halt::SpecRefused))
 }
 
+/// Whether a halt ends when a user removes a member from etcd. No watch event reports that.
+pub fn awaits_member_removal(s: &ClusterSituation) -> bool {
+    foreign_member(s).is_some() || unexplained_member(s).is_some()
+}
+
 fn paused(s: &ClusterSituation) -> Option<Halt<'_>> {
     s.cluster.paused.then_some(Halt::Paused)
 }

@@ -9,9 +9,9 @@ mod surroundings;
 use std::fmt::Write as _;
 
 use etcd_operator_api::Reason;
-use etcd_operator_core::diagnosis;
 pub use etcd_operator_core::diagnosis::Severity;
-use etcd_operator_kubernetes::convert::diagnosis::reported;
+use etcd_operator_core::{diagnosis, time::Time};
+use etcd_operator_kubernetes::convert::{diagnosis::reported, time::from_api};
 use kube::ResourceExt as _;
 use serde::{Serialize, Serializer};
 
@@ -20,8 +20,9 @@ pub use environment::{Environment, gather};
 pub use operator::OperatorState;
 pub(crate) use surroundings::situation;
 
+use crate::backups::{Backups, Stored};
 use crate::connect::{GlobalFlags, Observation};
-use crate::output::{Style, Text};
+use crate::output::{Style, Text, units::ago};
 use crate::report::{ClusterReport, MemberReport, Serves};
 
 /// Something that is wrong.
@@ -69,7 +70,29 @@ pub fn findings(observed: &Observation, environment: &Environment) -> Vec<Findin
     let found = diagnosis::diagnose(&s, &conditions, &surroundings::of(observed, environment));
     let all = Vec::from_iter(found.into_iter().map(present));
     let once = |finding: &Finding| Finding { why: without_advice(&finding.why, &all), ..finding.clone() };
-    all.iter().map(once).collect()
+    let mut all = Vec::from_iter(all.iter().map(once));
+    let offer = all.iter_mut().rfind(|it| offers_restore(&it.advice) || offers_restore(&it.why));
+    if let Some((offer, backups)) = offer.zip(environment.backups.as_ref()) {
+        let _ = write!(offer.advice, ". {}", describe_newest_backup(backups, environment.time()));
+    }
+    all
+}
+
+/// Whether the text offers a recovery or a restore, for which a user must know what the backup has.
+fn offers_restore(text: &str) -> bool {
+    let text = text.to_lowercase();
+    ["recover from", "restore a backup", "restore a snapshot", "--in-place"]
+        .iter()
+        .any(|words| text.contains(words))
+}
+
+/// The status of a continuous backup may be some minutes behind its store, so the age is an upper bound.
+fn describe_newest_backup(backups: &Backups, now: Time) -> String {
+    let snapshots = backups.stored().into_iter().filter(Stored::is_candidate).map(|it| it.time);
+    match snapshots.chain(backups.windows().map(|window| from_api(&window.to))).max() {
+        Some(time) => format!("The newest backup has every write until {}", ago(time.min(now), now)),
+        None => "The operator knows of no backup of this cluster".to_owned(),
+    }
 }
 
 /// A message has its own advice, for those without the plugin. This drops each sentence of it that a remedy repeats.

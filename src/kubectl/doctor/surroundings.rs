@@ -11,7 +11,13 @@ use etcd_operator_core::{
     situation::ClusterSituation,
     time::Time,
 };
-use etcd_operator_kubernetes::convert::{diagnosis::observed_cluster, time::from_api};
+use etcd_operator_kubernetes::{
+    controllers::snapshot_schedule::stale_time,
+    convert::{
+        diagnosis::{observed_cluster, schedule},
+        time::from_api,
+    },
+};
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::ResourceExt as _;
 
@@ -57,6 +63,7 @@ pub(super) fn of(observed: &Observation, environment: &Environment) -> Surroundi
     };
     let node_down = |pod: &Pod| Some((member(pod.name_any()), node_down(pod, environment)?));
     let probe_error = |(name, probe): (&String, &MemberProbe)| Some((member(name.clone()), probe.failure()?));
+    let stale_at = |it| (schedule(it).object, stale_time(it));
     Surroundings {
         operator: match environment.operator {
             OperatorState::Down(since) => diagnosis::OperatorState::Down(since.map_or_else(
@@ -81,6 +88,7 @@ pub(super) fn of(observed: &Observation, environment: &Environment) -> Surroundi
         probe_errors: observed.probes.iter().filter_map(probe_error).collect(),
         expiry: environment.next_expiry(),
         backups: environment.backups.as_ref().map(|backups| backups.views()),
+        stale_at: environment.backups.iter().flat_map(|backups| &backups.schedules).map(stale_at).collect(),
         retained: environment.retained.clone(),
     }
 }

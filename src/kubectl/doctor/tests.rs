@@ -280,3 +280,46 @@ fn what_the_operator_says_beyond_that_is_told_in_its_words() {
     conditions[1].message = "etcd cannot go from 3.5.12 to 3.6.16. Set version 3.5.26 first".to_owned();
     insta::assert_snapshot!(diagnose(&observed, &environment()));
 }
+
+/// An environment with one schedule, which was created a month ago and says `reason`.
+fn with_schedule(cron: &str, reason: &str, stored_ago: Option<i64>) -> Environment {
+    let time = |ago: i64| k8s_openapi::jiff::Timestamp::from_second(NOW - ago).unwrap().to_string();
+    let window = |ago| json!({"clusterID": "a", "from": time(ago + 60), "to": time(ago), "fromRevision": 1, "toRevision": 2});
+    let schedule = json!({"metadata": {"name": "nightly", "creationTimestamp": time(30 * 86_400)},
+        "spec": {"clusterRef": {"name": "db"}, "schedule": cron, "destination": {}},
+        "status": {"lastSuccess": {"name": "one", "storedAt": stored_ago.map(time)},
+            "continuous": {"windows": Vec::from_iter(stored_ago.map(window)), "lagSeconds": 0, "observedAt": time(0)},
+            "conditions": [{"type": "Ready", "status": "False", "reason": reason, "message": "no", "lastTransitionTime": time(0)}]}});
+    let backups =
+        Backups { schedules: vec![serde_json::from_value(schedule).unwrap()], snapshots: Vec::new() };
+    Environment { backups: Some(backups), ..environment() }
+}
+
+#[test]
+fn a_suspended_schedule_is_a_warning_once_its_backup_is_stale_for_its_own_interval() {
+    const DAY: i64 = 86_400;
+    for (cron, stored_ago, severity, reason) in [
+        ("@daily", Some(600), Severity::Hint, Reason::NoBackup),
+        ("@daily", Some(3 * DAY), Severity::Warning, Reason::StaleBackup),
+        ("@weekly", Some(3 * DAY), Severity::Hint, Reason::NoBackup),
+        ("@weekly", None, Severity::Warning, Reason::StaleBackup),
+    ] {
+        let found = findings(&healthy(), &with_schedule(cron, "ScheduleSuspended", stored_ago));
+        let said = Vec::from_iter(found.iter().map(|it| (it.severity, it.reason)));
+        assert_eq!(said, [(severity, reason)], "{cron} {stored_ago:?}");
+        assert!(found[0].why.contains("nightly is suspended"), "{found:?}");
+    }
+}
+
+#[test]
+fn a_lost_quorum_is_not_blamed_on_the_backup_and_comes_with_the_age_of_the_backup() {
+    let mut observed = healthy();
+    lose_quorum(&mut observed);
+    for reason in ["BackupLagging", "SnapshotFailed", "StaleBackup"] {
+        let output = diagnose(&observed, &with_schedule("@daily", reason, Some(240)));
+        assert!(!output.contains("BackupFailing"), "{output}");
+        assert_eq!(output.matches("every write until 4m ago").count(), 1, "{output}");
+    }
+    let output = diagnose(&observed, &with_schedule("@daily", "VerificationFailed", None));
+    assert!(output.contains("VerificationFailed") && output.contains("knows of no backup"), "{output}");
+}

@@ -3,10 +3,10 @@
 //! Events are best effort and never delay an actor. The queue is bounded, and Events that do not fit are dropped and
 //! counted. One task sends them slowly enough not to compete with the operator's work. The operator never reads Events.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use etcd_operator_api::conditions::{cut, qualify};
-use etcd_operator_core::reason::Reason;
+use etcd_operator_core::{condition::punctuate, reason::Reason};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
     Client, Resource,
@@ -25,9 +25,9 @@ const QUEUE_SIZE: usize = 1_000;
 /// At most 20 Events a second.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Events sent through one of kube's recorders before it is replaced. A recorder keeps a 3 kB copy of each Event to
+/// Events sent through kube's recorders before these are replaced. A recorder keeps a 3 kB copy of each Event to
 /// aggregate repeats, has no limit, and never shrinks.
-const PER_RECORDER: usize = 400;
+const REMEMBERED: usize = 400;
 /// The API server's limit.
 const MAX_NOTE_BYTES: usize = 1_024;
 
@@ -65,10 +65,14 @@ impl Events {
         let mut task = JoinSet::new();
         task.spawn(async move {
             loop {
-                let recorder = Recorder::new(client.clone(), reporter.clone());
-                for _ in 0..PER_RECORDER {
+                // A recorder takes an Event with another note for a repeat, and gives the old note the new time.
+                let mut by_note = HashMap::new();
+                for _ in 0..REMEMBERED {
                     let Some((event, object)) = queued.recv().await else { return };
                     etcd_operator_failpoints::delay("event").await;
+                    let recorder = by_note
+                        .entry(event.note.clone())
+                        .or_insert_with(|| Recorder::new(client.clone(), reporter.clone()));
                     let outcome = timeout(WRITE_TIMEOUT, recorder.publish(&event, &object)).await;
                     if !matches!(outcome, Ok(Ok(()))) {
                         failed();
@@ -98,8 +102,8 @@ impl Events {
         self.publish_related(object, reason, None, note.into());
     }
 
-    /// Like [`Events::publish`], with a related object. Repeated Events are aggregated only if their related object is the
-    /// same.
+    /// Like [`Events::publish`], with a related object. Repeated Events are aggregated only if their note and their related
+    /// object are the same.
     pub(crate) fn publish_related(
         &self,
         object: ObjectReference,
@@ -112,7 +116,7 @@ impl Events {
         let event = Event {
             type_,
             reason: reason.as_str().to_owned(),
-            note: Some(cut(note, MAX_NOTE_BYTES)),
+            note: Some(cut(punctuate(&note), MAX_NOTE_BYTES)),
             // The API server requires an action.
             action: "Reconcile".to_owned(),
             secondary: related,
@@ -166,10 +170,35 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn an_event_with_another_note_is_no_repeat() {
+        let api = FakeApi::default();
+        let events = Events::start(api.client(), "pod-a".into());
+        for note in ["preparing", "fencing", "preparing"] {
+            events.publish(&pod("p"), Reason::RestoringInPlace, note);
+        }
+        sleep(Duration::from_secs(5)).await;
+        let sent = api.take_log();
+        let sent = Vec::from_iter(sent.iter().map(|r| (r.method.as_str(), r.body["note"].as_str().unwrap())));
+        assert_eq!(sent, [("POST", "preparing"), ("POST", "fencing"), ("PATCH", "preparing")]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn notes_that_keep_changing_cause_at_most_twenty_writes_a_second() {
+        let api = FakeApi::default();
+        let events = Events::start(api.client(), "pod-a".into());
+        for n in 0..QUEUE_SIZE {
+            events.publish(&pod("p"), Reason::ScalingDown, format!("note {n}"));
+        }
+        sleep(Duration::from_millis(9_990)).await;
+        let writes = api.take_log().len();
+        assert!((100..=200).contains(&writes), "{writes}");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_so_many_events_are_remembered() {
         let api = FakeApi::default();
         let events = Events::start(api.client(), "pod-a".into());
-        for _ in 0..=PER_RECORDER {
+        for _ in 0..=REMEMBERED {
             events.publish(&pod("p"), Reason::ScalingDown, "shrinking");
         }
         sleep(Duration::from_secs(60)).await;

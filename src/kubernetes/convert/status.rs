@@ -110,7 +110,14 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
             && matches!(report.progressing.reason, Reason::Reconciled | Reason::OutsideMaintenanceWindow)
             && compared.is_none_or(|users| users.observed_generation != generation);
     let accepted = report.accepted && !users_unknown;
-    readiness::of_cluster(&mut status, accepted, generation, &to_api(now));
+    readiness::of_cluster(
+        &mut status,
+        accepted,
+        report.lasting,
+        report.has_endpoint,
+        generation,
+        &to_api(now),
+    );
     // An older CRD prunes this copy, so its absence alone causes no write. Each removal of a client changes a condition.
     if !status.client_certificates.is_empty() || object.status.as_ref() != Some(&status) {
         status.client_certificates = crl::to_status(&report.record.client_certificates);

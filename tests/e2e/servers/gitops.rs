@@ -47,7 +47,7 @@ fn cluster(words: &str) -> EtcdClusterStatus {
 
 #[track_caller]
 fn assert_cluster(mut status: EtcdClusterStatus, accepted: bool, wanted: &str) {
-    readiness::of_cluster(&mut status, accepted, GENERATION, &NOW);
+    readiness::of_cluster(&mut status, accepted, None, true, GENERATION, &NOW);
     assert_judged("EtcdCluster", json!(status), wanted);
 }
 
@@ -98,6 +98,19 @@ fn a_cluster_is_current_only_when_it_matches_its_spec() {
 }
 
 #[test]
+fn a_failing_restore_fails_a_release_only_if_no_attempt_can_succeed() {
+    for (words, reason) in [
+        ("Degraded=True/RestoreFailed", etcd_operator_api::Reason::RestoreFailed),
+        ("Progressing=False/RestoreHeldBack", etcd_operator_api::Reason::RestoreHeldBack),
+    ] {
+        assert_cluster(cluster(words), true, IN_PROGRESS);
+        let mut status = cluster(words);
+        readiness::of_cluster(&mut status, true, Some(reason), true, GENERATION, &NOW);
+        assert_judged("EtcdCluster", json!(status), FAILED);
+    }
+}
+
+#[test]
 fn an_edited_spec_is_not_judged_by_what_was_said_of_the_former() {
     assert_cluster(cluster(""), false, IN_PROGRESS);
     assert_cluster(cluster("Progressing=False/BootstrapFailed"), false, IN_PROGRESS);
@@ -107,7 +120,7 @@ fn an_edited_spec_is_not_judged_by_what_was_said_of_the_former() {
     assert_cluster(outdated, true, IN_PROGRESS);
 
     let mut unseen = cluster("");
-    readiness::of_cluster(&mut unseen, true, GENERATION, &NOW);
+    readiness::of_cluster(&mut unseen, true, None, true, GENERATION, &NOW);
     unseen.observed_generation = Some(1);
     assert_judged("EtcdCluster", json!(unseen), IN_PROGRESS);
 }

@@ -140,3 +140,24 @@ fn an_edit_does_not_wait_for_the_backoff_of_the_settings_before_it() {
     s.cluster.generation += 1;
     assert!(memory.situation(&observed(&s), NOW).unwrap().in_backoff.is_empty());
 }
+
+#[test]
+fn the_service_has_an_endpoint_while_it_selects_one_ready_pod() {
+    let with_pod = |pod| cluster(1, vec![MemberFacts { pod, ..voter(0) }]);
+    for (pod, has_endpoint) in [
+        (Presence::Present(pod(0)), true),
+        (Presence::Unknown, true),
+        (Presence::Present(idle_pod(0)), false),
+        (Presence::Present(PodView { voter_label: false, ..pod(0) }), false),
+        (Presence::Present(PodView { deleting: true, ..pod(0) }), false),
+    ] {
+        assert_eq!(report(&with_pod(pod.clone())).has_endpoint, has_endpoint, "{pod:?}");
+    }
+    let mut s = cluster(3, vec![voter(0), dead(1), dead(2)]);
+    assert!(report(&s).has_endpoint);
+    s.cluster.client_service_excludes = Some("m0".into());
+    assert!(!report(&s).has_endpoint);
+    let mut s = running();
+    s.objects.insert(CLIENT, ObjectState::Absent);
+    assert!(!report(&s).has_endpoint);
+}

@@ -49,6 +49,7 @@ mod nodes;
 mod operator_restart;
 mod pause;
 mod pdb;
+mod progress;
 mod quorum_loss;
 mod removal_check;
 mod replacement;

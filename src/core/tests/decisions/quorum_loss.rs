@@ -46,7 +46,7 @@ fn asked(request: &str) -> ClusterSituation {
     s
 }
 
-fn under_way(phase: Phase) -> ClusterSituation {
+pub(crate) fn under_way(phase: Phase) -> ClusterSituation {
     let mut s = asked("m0");
     s.cluster.recorded.recovery = Some(Recovery {
         request: "m0".into(),
@@ -576,6 +576,17 @@ fn fate(s: &ClusterSituation) -> MemberDecision {
     one.departure = departure(s, &"m1".into());
     one.recovery = role(s, &"m1".into());
     decide_member(&one)
+}
+
+#[test]
+fn a_pvc_without_data_is_not_called_a_copy() {
+    let mut s = recovered(vec![voter(0)]);
+    s.members[2].member.recorded.member_id = None;
+    let message = report(&s).degraded.message;
+    assert!(message.contains("data-m1") && !message.contains("data-m2"), "{message}");
+    s.members[1].member.recorded.member_id = None;
+    let message = report(&s).degraded.message;
+    assert!(!message.contains("copies"), "{message}");
 }
 
 #[test]

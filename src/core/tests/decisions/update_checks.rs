@@ -61,7 +61,7 @@ fn a_member_that_receives_a_raft_snapshot_is_not_restarted() {
     let mut s = edited(healthy(3));
     stop(&mut s, 2, None);
     s.members[2].receiving = true;
-    assert_held(&s, "the update of member m2 waits: it is receiving a raft snapshot");
+    assert_held(&s, "the update of member m2 waits. Cause: it is receiving a raft snapshot");
     s.members[2].receiving = false;
     assert_eq!(next(&s), Some(2));
     permit(&mut s, 2);

@@ -86,10 +86,12 @@ fn lacks_mark(m: &MemberFacts) -> bool {
         .is_some_and(|pvc| !pvc.left_behind && !pvc.deleting && !is_foreign(pvc, &m.member.recorded))
 }
 
-/// The message about the PVCs that are kept. None if there are none.
+/// The message about the kept PVCs that have data. None if there are none.
 pub(crate) fn kept_message(s: &ClusterSituation) -> Option<String> {
-    let kept =
-        |m: &&MemberFacts| s.is_kept(&m.member.name) && m.pvc.present().is_some_and(|pvc| !pvc.deleting);
+    let has_data = |m: &MemberFacts| {
+        m.member.had_data() && m.pvc.present().is_some_and(|pvc| !pvc.deleting) && !is_lost(m)
+    };
+    let kept = |m: &&MemberFacts| s.is_kept(&m.member.name) && has_data(m);
     let names: Vec<String> =
         s.members.iter().filter(kept).map(|m| format!("data-{}", m.member.name)).collect();
     let names = (!names.is_empty()).then(|| names.join(" "))?;
@@ -503,11 +505,11 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 .collect();
             if there.is_empty() {
                 return format!(
-                    "recovery from member {name}: the Pods of all other members are gone. The next step starts within 20 s"
+                    "recovery from member {name}: the other members are stopped. The next step starts within 20 s"
                 );
             }
             format!(
-                "recovery from member {name}: waiting until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",
+                "recovery from member {name}: the other members stop. The operator waits until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",
                 there.join(" ")
             )
         }
@@ -516,7 +518,7 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
             if let Some(other) = others(s, r).find(|m| pod.is_none() && lacks_mark(m)) {
                 let other = &other.member.name;
                 return format!(
-                    "recovery from member {name}: the operator first marks PVC data-{other} as left behind. If that lasts, set the annotation etcd-operator.cozystack.io/left-behind=true on it"
+                    "recovery from member {name}: the other PVCs are marked. The operator first marks PVC data-{other} as left behind. If that lasts, set the annotation etcd-operator.cozystack.io/left-behind=true on it"
                 );
             }
             let has_started = pod.is_some_and(|pod| pod.started);
@@ -540,11 +542,11 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 _ => String::new(),
             };
             format!(
-                "recovery from member {name}: it starts once with --force-new-cluster, and neither clients nor other members can reach it{trouble}"
+                "recovery from member {name}: it becomes the only member. It starts once with --force-new-cluster, and neither clients nor other members can reach it{trouble}"
             )
         }
         Phase::Returning => {
-            format!("recovery from member {name}: it is the only member now and is starting again")
+            format!("recovery from member {name}: it starts again. It is the only member now")
         }
         Phase::Recovered => {
             let reached = r.reached.map(|(term, index)| format!(", term {term}, index {index}"));

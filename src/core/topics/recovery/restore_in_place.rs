@@ -334,21 +334,21 @@ fn stage_message(s: &ClusterSituation, r: &InPlace) -> ReasonMessage {
     let (name, pods) = (&r.member, with_pods(s));
     let message = match r.stage {
         RestoreStage::Preparing => format!(
-            "the snapshot is being restored onto the volume of the new member {name}. The old members are not touched yet"
+            "the snapshot is being restored for the new member {name}. The old members are not touched yet"
         ),
         RestoreStage::Saving => format!(
-            "EtcdSnapshot {} saves the current data before the restore. The old members stop when it is stored",
+            "the current data is being saved before the restore. The old members stop when EtcdSnapshot {} is stored",
             r.snapshot.as_deref().unwrap_or_default()
         ),
         RestoreStage::Fencing | RestoreStage::Starting if !pods.is_empty() => format!(
-            "the restore waits until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",
+            "the old members are being stopped. The restore waits until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",
             pods.join(" ")
         ),
         RestoreStage::Fencing => "the old members are stopped for the restore. The next step starts within 20 s".into(),
         RestoreStage::Starting => format!(
             "member {name} starts with the data of the snapshot. Until its Pod is Ready, you can remove restoreInPlace to go back to the old members"
         ),
-        RestoreStage::Growing => format!("the data is replaced by the snapshot, and the cluster grows from member {name}"),
+        RestoreStage::Growing => format!("the data is replaced by the snapshot. The cluster grows from member {name}"),
         RestoreStage::Restored => {
             "all wanted voters serve the data of the snapshot. The old members and their volumes are deleted. You can remove restoreInPlace".into()
         }

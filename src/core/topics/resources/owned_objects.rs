@@ -5,7 +5,7 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, unless_held},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
-    view::{ObjectState, Owned, ServiceKind},
+    view::{ObjectState, Owned, Presence, ServiceKind},
 };
 
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
@@ -47,6 +47,21 @@ fn is_voter_unlabelled(s: &ClusterSituation) -> bool {
         |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.ready && !pod.voter_label);
     // Before the cluster ID is recorded no client may be served.
     s.is_formed() && s.members.iter().any(|m| s.is_voter(m) && serves_unlabelled(m))
+}
+
+/// Whether the client Service exists and selects a Ready Pod. What has not been read yet counts as present, so that Ready does
+/// not change when the operator restarts.
+pub(crate) fn has_endpoint(s: &ClusterSituation) -> bool {
+    let service = s.objects.get(&Owned::Service(ServiceKind::Client));
+    // A Service that is not repaired yet still has the selector of the previous operator.
+    let has_other_selector = service == Some(&ObjectState::Drifted);
+    let is_endpoint = |m: &MemberFacts| match &m.pod {
+        Presence::Present(pod) => pod.ready && !pod.deleting && (pod.voter_label || has_other_selector),
+        Presence::Unknown => true,
+        Presence::Absent => false,
+    };
+    let is_selected = |m: &&MemberFacts| s.cluster.client_service_excludes.as_ref() != Some(&m.member.name);
+    service != Some(&ObjectState::Absent) && s.members.iter().filter(is_selected).any(is_endpoint)
 }
 
 /// The cluster is not settled until the client Service selects every voter.

@@ -181,12 +181,12 @@ pub(crate) fn waits_for(s: &ClusterSituation) -> Option<String> {
             m.member.name
         ),
         DowngradeStep::Migrate(m) => format!(
-            "the downgrade to 3.{minor} waits until etcd has migrated the storage of member {}. If this takes minutes, see that member's log, or set version back",
+            "etcd migrates the storage of member {} to 3.{minor}. If this takes minutes, see that member's log, or set version back",
             m.member.name
         ),
         DowngradeStep::Confirm(unconfirmed) => unconfirmed.to_string(),
         DowngradeStep::Enable => format!(
-            "the operator validates and enables etcd's downgrade to 3.{minor}. If this takes minutes, see the Events of this EtcdCluster"
+            "the operator enables etcd's downgrade to 3.{minor}. If this takes minutes, see the Events of this EtcdCluster"
         ),
     })
 }

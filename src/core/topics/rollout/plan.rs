@@ -172,5 +172,5 @@ pub(crate) fn held(s: &ClusterSituation) -> Option<String> {
     others.sort_by_key(|e| !s.is_restarting(e.update.member));
     let cause =
         first.hold.as_ref().map(ToString::to_string).or_else(|| others.into_iter().find_map(cause))?;
-    Some(format!("the update of member {name} waits: {cause}"))
+    Some(format!("the update of member {name} waits. Cause: {cause}"))
 }

@@ -45,7 +45,7 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
     } else {
         "See its events. If it cannot grow, delete its EtcdMember, and the volume is replaced"
     };
-    Some(format!("PVC data-{} has not grown yet, and volumes grow one at a time. {advice}", m.member.name))
+    Some(format!("PVC data-{} has not grown yet. Volumes grow one at a time. {advice}", m.member.name))
 }
 
 /// Drivers that resize online briefly report the resize as pending. After this long the resize needs a new Pod. The kubelet

@@ -160,6 +160,21 @@ async fn a_cluster_without_authentication_sees_no_login() {
     assert_eq!((fake.count("Authenticate"), operator.session.login()), (0, Login::Unknown));
 }
 
+#[tokio::test]
+async fn a_refused_login_ends_with_the_first_probe_after_authentication_is_turned_off() {
+    for passwords in [&[][..], &["wrong"]] {
+        let fake = locked("pw").await;
+        let operator = operator(&fake, passwords);
+        for _ in 0..2 {
+            operator.reader.probe(&fake.target()).await;
+            assert_eq!(operator.session.login(), Login::Refused, "{passwords:?}");
+        }
+        fake.state.users.lock().unwrap().on = false;
+        assert!(operator.reader.probe(&fake.target()).await.serves());
+        assert_eq!(operator.session.login(), Login::Unknown, "{passwords:?}");
+    }
+}
+
 const STEPS: [&str; 4] = ["UserAdd", "RoleAdd", "UserGrantRole", "AuthEnable"];
 
 #[tokio::test]

@@ -33,6 +33,7 @@ fn said(verdict: ConditionStatus, reason: Reason, message: &str) -> Condition {
 
 fn report(object: &EtcdCluster) -> Report {
     Report {
+        lasting: None,
         record: ClusterRecord {
             cluster_id: Some(ClusterId(0xab)),
             target: Some(target_of(object)),
@@ -47,6 +48,7 @@ fn report(object: &EtcdCluster) -> Report {
         versions: Vec::new(),
         backups: None,
         accepted: true,
+        has_endpoint: true,
         certificates: Default::default(),
         auth_enabled: false,
         users: None,
@@ -228,6 +230,22 @@ fn a_cluster_is_ready_only_when_its_whole_spec_is_accepted_and_its_users_are_com
     assert!(!is_ready(&object, &settled), "etcd's users have not been compared");
     settled.users = Some(said(ConditionStatus::True, Reason::UsersApplied, ""));
     assert!(is_ready(&object, &settled));
+}
+
+#[test]
+fn a_cluster_is_ready_only_with_an_endpoint_unless_it_is_scaled_to_zero() {
+    let object = object();
+    let ready = |available, has_endpoint| {
+        let done = said(ConditionStatus::False, Reason::Reconciled, "");
+        let report =
+            Report { available, has_endpoint, progressing: done.clone(), degraded: done, ..report(&object) };
+        let status = cluster(&object, &report, Time(0));
+        [conditions::READY, conditions::RECONCILING].map(|kind| conditions::is_true(&status.conditions, kind))
+    };
+    let serves = said(ConditionStatus::True, Reason::QuorumHealthy, "");
+    assert_eq!(ready(serves.clone(), true), [true, false]);
+    assert_eq!(ready(serves, false), [false, true]);
+    assert_eq!(ready(said(ConditionStatus::False, Reason::Paused, ""), false), [true, false]);
 }
 
 #[test]
