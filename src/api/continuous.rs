@@ -1,5 +1,7 @@
 //! The continuous backup of an EtcdSnapshotSchedule: its settings, its status, and what its recorder reports.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -65,4 +67,18 @@ pub struct RecorderReport {
     pub auth_revision: u64,
     /// Why it cannot read from etcd or write to the store.
     pub problem: Option<String>,
+    /// The schedule's snapshots in the store. None until they are listed.
+    pub listing: Option<SnapshotListing>,
+}
+
+/// The snapshots of a schedule that its recorder has found in the store.
+#[derive(Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct SnapshotListing {
+    /// When the listing began.
+    pub at: Time,
+    /// The size of each file that has an entry in the catalog, by its name.
+    pub files: BTreeMap<String, u64>,
+    /// Names that sort before this one are left out. Empty if none is.
+    pub from: String,
 }

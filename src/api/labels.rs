@@ -156,6 +156,8 @@ pub const SCHEDULED_NUMBER: &str = "etcd-operator.cozystack.io/scheduled-number"
 pub const CLUSTER_GENERATION: &str = "etcd-operator.cozystack.io/cluster-generation";
 /// On the Pod that checks that a snapshot's file exists: name of the EtcdSnapshot.
 pub const FINDS: &str = "etcd-operator.cozystack.io/finds";
+/// On the Pod of a schedule's hourly check for its newest file: name of the EtcdSnapshot.
+pub const CHECKS: &str = "etcd-operator.cozystack.io/checks";
 /// On a recorder Pod: a hash of its spec and labels, and the members whose addresses it has.
 pub const RECORDS: &str = "etcd-operator.cozystack.io/records";
 /// On an EtcdSnapshot of a schedule with a continuous backup: `verified` if a sample restore will need etcd's HashKV,

@@ -74,7 +74,7 @@ pub use cluster_status::{
     RefusedRecovery, RejectedCertificate, RequestStatus, RetryStatus, RollbackStatus, StalePodStatus,
     TlsPass, TlsRepair, VolumeReplacementStatus, VoterMoveStatus,
 };
-pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow};
+pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow, SnapshotListing};
 pub use crd::{CrdError, crd_file_name, crds};
 pub use defrag::{
     DefragOutcome, DefragPhase, DefragRule, EtcdDefrag, EtcdDefragSpec, EtcdDefragStatus, MemberDefragStatus,
@@ -89,8 +89,8 @@ pub use evacuation::Evacuation;
 pub use helper_pods::{HelperPods, HelperProxy};
 pub use jwt::Jwt;
 pub use location::{
-    AzureSnapshotLocation, BootstrapSpec, Compression, Encryption, GcsSnapshotLocation, PvcSnapshotLocation,
-    RestoreSource, RestoreSpec, RestoreTarget, S3SnapshotLocation, SnapshotLocation,
+    AzureSnapshotLocation, BootstrapSpec, Compression, Credential, Encryption, GcsSnapshotLocation,
+    PvcSnapshotLocation, RestoreSource, RestoreSpec, RestoreTarget, S3SnapshotLocation, SnapshotLocation,
 };
 pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus};
 pub use options::{

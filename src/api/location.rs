@@ -127,7 +127,49 @@ pub struct SnapshotLocation {
     pub encryption: Option<Box<Encryption>>,
 }
 
+/// A variable of the agent that comes from the store's Secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Credential {
+    /// Name of the variable.
+    pub variable: &'static str,
+    /// Key of the Secret.
+    pub key: &'static str,
+    /// Whether the Secret may lack the key.
+    pub optional: bool,
+}
+
 impl SnapshotLocation {
+    /// The name of the store's Secret, and what the agent takes from it. None for a PVC, and with workload identity.
+    #[must_use]
+    pub fn credentials(&self) -> Option<(&str, Vec<Credential>)> {
+        let required = |variable, key| Credential { variable, key, optional: false };
+        let optional = |variable, key| Credential { variable, key, optional: true };
+        let (secret, all) = if let Some(s3) = &self.s3 {
+            let all = vec![
+                required("AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY_ID"),
+                required("AWS_SECRET_ACCESS_KEY", "AWS_SECRET_ACCESS_KEY"),
+                optional("AWS_SESSION_TOKEN", "AWS_SESSION_TOKEN"),
+                optional("S3_CA", "ca.crt"),
+            ];
+            (&s3.credentials_secret_ref, all)
+        } else if let Some(azure) = &self.azure {
+            let all = vec![
+                optional("AZURE_STORAGE_KEY", "AZURE_STORAGE_KEY"),
+                optional("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_TOKEN"),
+                optional("STORE_CA", "ca.crt"),
+            ];
+            (azure.credentials_secret_ref.as_ref()?, all)
+        } else {
+            let all = vec![
+                required("GOOGLE_SERVICE_ACCOUNT_KEY", "credentials.json"),
+                optional("STORAGE_EMULATOR_HOST", "endpoint"),
+                optional("STORE_CA", "ca.crt"),
+            ];
+            (self.gcs.as_ref()?.credentials_secret_ref.as_ref()?, all)
+        };
+        (!secret.name.is_empty()).then_some((secret.name.as_str(), all))
+    }
+
     /// The name of the file of the EtcdSnapshot `name`.
     #[must_use]
     pub fn file_name(&self, name: &str) -> String {

@@ -143,6 +143,12 @@ pub fn finding_pod(snapshot: &str, uid: &str) -> String {
     snapshot_pod(&format!("find-{snapshot}"), uid)
 }
 
+/// Name of the Pod of a schedule's hourly check for the file of this snapshot.
+#[must_use]
+pub fn checking_pod(snapshot: &str, uid: &str) -> String {
+    snapshot_pod(&format!("check-{snapshot}"), uid)
+}
+
 /// The port at which a recorder reports to the operator.
 pub const RECORDER_PORT: u16 = 2382;
 

@@ -122,6 +122,14 @@ pub struct SnapshotArtifact {
     /// When the last attempt began that failed to delete the expired file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_failed_at: Option<Time>,
+
+    /// When a Pod of its schedule last found the file. Absent with a continuous backup, whose recorder looks for the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked_at: Option<Time>,
+
+    /// Since when its schedule has found the file to be missing or replaced. No restore chooses such a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_since: Option<Time>,
 }
 
 /// The termination message of the snapshot agent. The kubelet copies it into the Pod's status, so it outlives the log.

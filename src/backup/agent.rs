@@ -5,6 +5,7 @@
 
 use std::{io::Write, mem::ManuallyDrop, path::PathBuf, process::ExitCode};
 
+use etcd_operator_core::termination_message::UNRESTORABLE;
 use serde_json::{Value, json};
 use tokio::{
     runtime::Builder,
@@ -61,6 +62,9 @@ pub fn main() -> ExitCode {
         Some("find-snapshot") => {
             runtime.block_on(expire::find_newest()).map_or_else(failed, |()| ExitCode::SUCCESS)
         }
+        Some("check-snapshot") => {
+            runtime.block_on(expire::check_newest()).map_or_else(failed, |()| ExitCode::SUCCESS)
+        }
         Some("raise-revision") => runtime.block_on(async {
             let etcd: Vec<String> = std::env::args().skip(2).collect();
             tokio::select! {
@@ -82,10 +86,10 @@ pub fn main() -> ExitCode {
         Some("install-tools") => restore::install().map_or_else(failed_as_text, succeed),
         Some("restore-agent") => {
             let restore = until_terminated(restore::restore(), "the data was restored");
-            runtime.block_on(restore).map_or_else(failed_as_text, restored)
+            runtime.block_on(restore).map_or_else(restore_failed, restored)
         }
         other => fail(&format!(
-            "the command {:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, delete-snapshot, find-snapshot, verify-snapshot, raise-revision, wait-to-join, install-tools and restore-agent",
+            "the command {:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, delete-snapshot, find-snapshot, check-snapshot, verify-snapshot, raise-revision, wait-to-join, install-tools and restore-agent",
             other.unwrap_or_default()
         )),
     }
@@ -158,6 +162,7 @@ fn failed(failure: Failure) -> ExitCode {
     let (key, why) = match failure {
         Failure::Transient(why) => ("failed", why),
         Failure::Permanent(why) => ("refused", why),
+        no_key @ Failure::NoKey { .. } => ("refused", no_key.to_string()),
     };
     write_termination_message(&json!({ key: cut(&why) }));
     fail(&why)
@@ -167,6 +172,13 @@ fn failed(failure: Failure) -> ExitCode {
 fn restored(message: String) -> ExitCode {
     let _ = std::fs::write(TERMINATION_LOG, cut(&message));
     succeed(message)
+}
+
+/// The exit code tells the operator whether another attempt can help.
+fn restore_failed(failure: Failure) -> ExitCode {
+    let is_final = matches!(failure, Failure::Permanent(_));
+    let code = failed_as_text(failure);
+    if is_final { UNRESTORABLE.into() } else { code }
 }
 
 fn failed_as_text(failure: Failure) -> ExitCode {

@@ -17,7 +17,11 @@ use etcd_operator_core::{
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use self::{chains::Chains, entry::Entry, protection::Protection};
+use self::{
+    chains::{Chains, Run},
+    entry::Entry,
+    protection::Protection,
+};
 use crate::{
     failure::Failure,
     integrity::PREFIX_MAGIC,
@@ -26,7 +30,7 @@ use crate::{
     time,
 };
 
-const EXTENSIONS: [&str; 4] = [".db", ".db.zst", ".db.age", ".db.zst.age"];
+pub(crate) const EXTENSIONS: [&str; 4] = [".db", ".db.zst", ".db.age", ".db.zst.age"];
 /// How other files with these extensions begin: the keys of a prefix, SQLite, and Windows' Thumbs.db.
 const OTHER_FILES: [&[u8]; 3] = [PREFIX_MAGIC, b"SQLite format 3", b"\xd0\xcf\x11\xe0"];
 
@@ -62,11 +66,16 @@ pub struct StoredSnapshot {
 }
 
 /// The schedule and the time in a name such as nightly-20261218-0300.db.
-fn scheduled(file: &str) -> Option<(&str, Time)> {
+pub(crate) fn scheduled(file: &str) -> Option<(&str, Time)> {
     let mut parts = file.rsplit_once(".db")?.0.rsplitn(3, '-');
     let (clock, day, schedule) = (parts.next()?, parts.next()?, parts.next()?);
     let due = NaiveDateTime::parse_from_str(&format!("{day}{clock:0<6}"), "%Y%m%d%H%M%S").ok()?;
     (day.len() == 8 && clock.len() >= 4).then(|| (schedule, time::from_date(due.and_utc())))
+}
+
+/// Whether `wanted` is the name of this cluster, with or without its namespace.
+pub(crate) fn is_named(cluster: &str, wanted: &str) -> bool {
+    cluster == wanted || cluster.ends_with(&format!("/{wanted}"))
 }
 
 impl StoredSnapshot {
@@ -135,6 +144,8 @@ pub struct Catalog {
     pub subfolders: Vec<String>,
     /// Whether the backups of other clusters are left out.
     filtered: bool,
+    /// Whether later backups are left out.
+    rewound: bool,
 }
 
 impl Catalog {
@@ -179,16 +190,22 @@ impl Catalog {
         snapshots.sort_by(|a, b| (a.time, &a.file).cmp(&(b.time, &b.file)));
         let chains = Chains::read(&*folder, &chains::names(&*folder).await?, checked).await?;
         let wanted = settings.trimmed("RESTORE_CLUSTER");
-        let mut catalog =
-            Self { folder, snapshots, chains, anything, subfolders, filtered: wanted.is_some() };
+        let mut catalog = Self {
+            folder,
+            snapshots,
+            chains,
+            anything,
+            subfolders,
+            filtered: wanted.is_some(),
+            rewound: false,
+        };
         if let Some(wanted) = &wanted {
             // The plugin puts its namespace before any name.
             let id = wanted.rsplit('/').next().and_then(|last| last.parse::<ClusterId>().ok());
             match id.filter(|id| catalog.has_snapshot_of(*id)) {
                 Some(id) => catalog.retain(id),
                 None => {
-                    let is_wanted =
-                        |cluster: &str| cluster == wanted || cluster.ends_with(&format!("/{wanted}"));
+                    let is_wanted = |cluster: &str| is_named(cluster, wanted);
                     catalog.snapshots.retain(|found| found.cluster.as_deref().is_none_or(is_wanted));
                     catalog.chains.retain(|run| is_wanted(&run.cluster));
                 }
@@ -235,10 +252,26 @@ impl Catalog {
             .collect()
     }
 
-    /// The entries that do not fit, and the segments that are missing or have a damaged header, as sentences.
-    pub fn problems(&self) -> Vec<&String> {
+    /// The entries that do not fit, the segments that are missing or have a damaged header, and the windows that have no
+    /// snapshot, as sentences.
+    pub fn problems(&self) -> Vec<String> {
         let breaks = self.chains.breaks.iter().map(|(_, problem)| problem);
-        self.snapshots.iter().filter_map(|found| found.doubt.as_ref()).chain(breaks).collect()
+        let files = self.snapshots.iter().filter_map(|found| found.doubt.as_ref()).chain(breaks);
+        files.cloned().chain(self.windows_without_snapshot()).collect()
+    }
+
+    fn windows_without_snapshot(&self) -> impl Iterator<Item = String> {
+        let (bases, oldest) = (self.bases(), self.snapshots.first().map(|found| found.time));
+        // Retention and lifecycle rules delete a snapshot before the last of its segments.
+        let has_expired = move |run: &Run| *run.numbers.start() > 0 && Some(run.span.to.time) < oldest;
+        let lost =
+            self.chains.runs.iter().filter(move |run| run.span.window(&bases).is_none() && !has_expired(run));
+        lost.map(|Run { span, cluster, .. }| {
+            format!(
+                "{} of {cluster} are recorded, but cannot be restored: no snapshot precedes them",
+                plan::describe(span)
+            )
+        })
     }
 }
 

@@ -4,22 +4,27 @@ use etcd_operator_core::kinds::windows::Point;
 
 use crate::{
     catalog::{chains::prune, entry::Entry},
-    failure::Failure,
+    failure::{Failure, passing},
     location::{self, Folder},
     settings::{env, number, optional, required},
     time,
     upload::Destination,
 };
 
-/// Only a foreign file makes a deletion fail for good. A wrong Secret can be corrected.
-fn passing(failure: Failure) -> Failure {
-    Failure::Transient(failure.to_string())
-}
-
 /// Fails unless the newer snapshot that the environment names is still as it was stored. The operator only knows its own
 /// objects. If the store has lost that snapshot, an expired one may be the last.
 pub(crate) async fn find_newest() -> Result<(), Failure> {
-    let Some(name) = optional("SNAPSHOT_NEWEST") else { return Ok(()) };
+    let Some(fault) = fault_of_newest().await? else { return Ok(()) };
+    Err(Failure::Transient(format!("{fault}, so no older one is deleted before there is another")))
+}
+
+/// The same for a schedule's hourly check. Only a lost file fails for good.
+pub(crate) async fn check_newest() -> Result<(), Failure> {
+    fault_of_newest().await?.map_or(Ok(()), |fault| Err(Failure::Permanent(fault)))
+}
+
+async fn fault_of_newest() -> Result<Option<String>, Failure> {
+    let Some(name) = optional("SNAPSHOT_NEWEST") else { return Ok(None) };
     let file = optional("SNAPSHOT_NEWEST_FILE").unwrap_or_else(|| format!("{name}.db"));
     let newest = location::destination(env(), &file).map_err(passing)?;
     let differs = |variable, found: Option<String>| optional(variable).is_some_and(|had| Some(had) != found);
@@ -29,15 +34,12 @@ pub(crate) async fn find_newest() -> Result<(), Failure> {
         Some(found) if differs("SNAPSHOT_NEWEST_SIZE", Some(found.size.to_string())) => {
             "has changed its size"
         }
-        Some(_) => return Ok(()),
+        Some(_) => return Ok(None),
     };
-    Err(Failure::Transient(format!(
-        "the newest snapshot, {}, {fault}, so no older one is deleted before there is another",
-        newest.uri()
-    )))
+    Ok(Some(format!("the newest snapshot, {}, {fault}", newest.uri())))
 }
 
-/// Deletes the file of the EtcdSnapshot that the environment names.
+/// Deletes the file of the EtcdSnapshot that the environment names. Only a foreign file makes that fail for good.
 pub(crate) async fn delete() -> Result<String, Failure> {
     let uid = required("SNAPSHOT_UID")?;
     find_newest().await?;

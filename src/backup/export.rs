@@ -149,3 +149,29 @@ async fn fetch_base<'a>(
         Failure::Transient(format!("{} has no snapshot before the target", catalog.uri()))
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refusal_is_final_only_if_no_file_or_key_can_still_arrive() {
+        let fixtures = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures"));
+        let (scratch, mut settings) = (tempfile::tempdir().unwrap(), Settings::default());
+        let [empty, damaged] = ["empty", "damaged"].map(|name| scratch.path().join(name));
+        [&empty, &damaged].into_iter().try_for_each(fs::create_dir).unwrap();
+        fs::write(damaged.join("one.db"), "<html>").unwrap();
+        for (folder, target, is_final) in [
+            (fixtures.join("backups-v1-users"), "2026-12-01T00:00:00Z", true),
+            (damaged, "latest", true),
+            (fixtures.join("backups-v1-users"), "99", false),
+            (fixtures.join("backups-v1"), "latest", false),
+            (empty, "latest", false),
+        ] {
+            settings.set("PVC_MOUNT_PATH", folder);
+            let file = scratch.path().join("out");
+            let failure = export(&settings, parse_target(target).unwrap(), &file).await.unwrap_err();
+            assert_eq!(matches!(failure, Failure::Permanent(_)), is_final, "{target}: {failure}");
+        }
+    }
+}

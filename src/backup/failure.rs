@@ -11,6 +11,19 @@ pub enum Failure {
     /// Every further attempt would fail too.
     #[error("{0}")]
     Permanent(String),
+    /// No private key fits an encrypted file. That says nothing about the file, and its Secret may still be created.
+    #[error("{uri} cannot be restored: {why}")]
+    NoKey {
+        /// The file.
+        uri: String,
+        /// Which keys were tried.
+        why: String,
+    },
+}
+
+/// The same failure, for a cause that a user may correct between two attempts.
+pub(crate) fn passing(failure: Failure) -> Failure {
+    Failure::Transient(failure.to_string())
 }
 
 /// For an operation on a local file.

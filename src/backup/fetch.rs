@@ -155,14 +155,10 @@ fn begin_check(
     let (path, recorded) = (file.to_owned(), recorded.map(str::to_owned));
     let needs_hash = !settings.is_true("RESTORE_ALLOW_MISSING_HASH");
     let pending = spawn_blocking(move || {
-        match follow(&path, &grows).map_err(|error| failure("read", &path, &error))?.finish() {
-            Ok((_, checksum)) if recorded.is_some_and(|recorded| recorded != checksum) => {
-                Err(Failure::Permanent(format!(
-                    "{source} was replaced: it does not have the checksum that was recorded for it"
-                )))
-            }
-            Err(damage) if needs_hash || damage != IntegrityError::NoHash => {
-                Err(Failure::Transient(format!("{source} cannot be restored: {damage}")))
+        let check = follow(&path, &grows).map_err(|error| failure("read", &path, &error))?;
+        match check.judge(&source, recorded.as_deref()) {
+            Err(refusal) if needs_hash || refusal.damage != Some(IntegrityError::NoHash) => {
+                Err(refusal.failure)
             }
             _ => Ok(()),
         }

@@ -5,7 +5,7 @@
 
 use etcd_operator_etcd::Checksum;
 
-use crate::bolt;
+use crate::{bolt, failure::Failure};
 
 /// Every page size is a multiple of it.
 const PAGE: u64 = 512;
@@ -59,6 +59,13 @@ pub(crate) enum IntegrityError {
     WrongHash,
 }
 
+/// Why a restore refuses a file.
+pub(crate) struct Refusal {
+    /// None if it is a whole snapshot, but not the recorded one.
+    pub(crate) damage: Option<IntegrityError>,
+    pub(crate) failure: Failure,
+}
+
 /// What can be restored.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -98,6 +105,20 @@ impl IntegrityCheck {
         let missing = bolt::HEAD.saturating_sub(self.head.len()).min(chunk.len());
         self.head.extend_from_slice(&chunk[..missing]);
         self.checksum.update(chunk);
+    }
+
+    /// Like [`Self::finish`], with the refusal of a restore. `recorded` is the checksum that the file at `uri` was stored with.
+    pub(crate) fn judge(self, uri: &str, recorded: Option<&str>) -> Result<(u64, String), Refusal> {
+        let refusal = |damage, why| Refusal { damage, failure: Failure::Permanent(format!("{uri} {why}")) };
+        match self.finish() {
+            Ok((_, checksum)) if recorded.is_some_and(|recorded| recorded != checksum) => Err(refusal(
+                None,
+                "was replaced: it does not have the checksum that was recorded for it".to_owned(),
+            )),
+            finished => {
+                finished.map_err(|damage| refusal(Some(damage), format!("cannot be restored: {damage}")))
+            }
+        }
     }
 
     /// The size and `sha256:…` of the file, if the file is an undamaged snapshot.

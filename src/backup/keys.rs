@@ -48,6 +48,11 @@ pub(crate) fn encryptor(keys: &[String]) -> Result<Encryptor, Failure> {
     })
 }
 
+/// Why none of the private keys decrypts a file.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NoKey(String);
+
 /// The private keys that a reader was given.
 pub(crate) struct Identities {
     keys: Vec<Box<dyn Identity + Send + Sync>>,
@@ -97,7 +102,9 @@ impl Identities {
         let keys = self.keys.iter().map(|key| key.as_ref() as &dyn Identity);
         Decryptor::new_buffered(input).and_then(|file| file.decrypt(keys)).map_err(|error| match error {
             DecryptError::Io(error) => error,
-            DecryptError::NoMatchingKeys => io::Error::new(ErrorKind::Unsupported, self.refusal.clone()),
+            DecryptError::NoMatchingKeys => {
+                io::Error::new(ErrorKind::Unsupported, NoKey(self.refusal.clone()))
+            }
             _ => io::Error::new(ErrorKind::InvalidData, "its header is not valid"),
         })
     }

@@ -1,13 +1,14 @@
 //! Stores backups and restores them. docs/backup-formats.md describes the files.
 //!
 //! The agent is a separate program, so that the operator needs no HTTP client for object stores. The plugin uses the parts
-//! that read a folder of backups: [`Catalog`] and [`export`].
+//! that read a folder of backups: [`Catalog`], [`export`], [`audit`] and [`inspect`].
 
 // Elsewhere, only those parts are built.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 #[cfg(target_os = "linux")]
 pub mod agent;
+mod audit;
 mod bolt;
 mod catalog;
 #[cfg(target_os = "linux")]
@@ -16,6 +17,7 @@ mod expire;
 mod export;
 mod failure;
 mod fetch;
+mod inspect;
 mod integrity;
 mod keys;
 #[cfg(target_os = "linux")]
@@ -45,9 +47,11 @@ mod users;
 #[cfg(target_os = "linux")]
 mod verify;
 
+pub use audit::{Audit, Progress, audit};
 pub use catalog::{Catalog, StoredSnapshot};
 pub use export::{export, parse_target};
 pub use failure::Failure;
+pub use inspect::{Inspected, inspect};
 pub use keys::check_recipients;
 pub use settings::Settings;
 pub use time::show as show_time;

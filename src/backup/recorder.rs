@@ -6,6 +6,7 @@
 //! cannot refuse a taken number would lose segments that way, so there each Pod keeps to a chain of its own.
 
 mod backlog;
+mod check;
 mod destination;
 mod follow;
 mod report;
@@ -67,7 +68,7 @@ pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<Strin
             tokio::select! {
                 failure = follow::follow(&config, &spool, &report, &mut writer) => return Err::<Infallible, _>(failure),
                 () = store.upload_all() => {}
-                never = store.list_hourly() => match never {},
+                never = store.check_files() => match never {},
             }
             report::log("another recorder may have stored this segment first. Looking where to continue");
             writer = None;

@@ -17,7 +17,7 @@ use crate::{
     catalog::{Catalog, protection::Protection},
     dry_run::dry_run,
     export::{self, parse_target},
-    failure::{Failure, failure},
+    failure::{Failure, failure, passing},
     fetch::{Fetched, link_or_fetch},
     location, raft_index,
     revision::{self, Revisions},
@@ -60,10 +60,11 @@ pub(crate) async fn restore() -> Result<String, Failure> {
     Ok(bytes.map(|bytes| termination_message::of_restore(&done, bytes)).unwrap_or(done))
 }
 
-/// Writes the source to `file`. None if the cluster is to start empty.
+/// Writes the source to `file`. None if the cluster is to start empty. Credentials may still be on their way, so their absence
+/// is not final.
 async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
     let Some(target) = optional("RESTORE_TARGET") else {
-        let source = location::source(env())?;
+        let source = location::source(env()).map_err(passing)?;
         let mut fetched =
             link_or_fetch(&source, env(), optional("SNAPSHOT_CHECKSUM").as_deref(), file).await?;
         match Protection::of_source(&*source, env()).await {
@@ -77,7 +78,7 @@ async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
     };
     let invalid = || Failure::Permanent(format!("the target {target:?} is not latest, a time or a revision"));
     let target = parse_target(&target).ok_or_else(invalid)?;
-    let mut catalog = Catalog::for_restore(location::folder(env()).await?, env()).await?;
+    let mut catalog = Catalog::for_restore(location::folder(env()).await.map_err(passing)?, env()).await?;
     if catalog.anything.is_none() && env().is_true("RESTORE_ALLOW_EMPTY") && optional(REVISION).is_none() {
         return Ok(None);
     }
@@ -212,7 +213,7 @@ impl Etcdutl {
         let has_auth = read(b"auth", b"authEnabled")?.as_deref() == Some(&[1]);
         let in_place = optional(REVISION).is_some();
         if in_place && !has_auth && optional("ETCD_USERNAME").is_some() {
-            return Err(Failure::Transient(format!(
+            return Err(Failure::Permanent(format!(
                 "{uri} is from an etcd without authentication, so this cluster would be open to every client. \
                  Restore it into a new cluster, or restore another snapshot"
             )));
@@ -230,7 +231,7 @@ impl Etcdutl {
         match of {
             Some(of) if (of.major, of.minor) > (self.version.major, self.version.minor) => {
                 let remedy = if in_place { "Set" } else { "Create the cluster with" };
-                Err(Failure::Transient(format!(
+                Err(Failure::Permanent(format!(
                     "{uri} is from etcd {}.{}, and cannot be restored into {}. {remedy} version {}.{} or newer",
                     of.major, of.minor, self.version, of.major, of.minor
                 )))

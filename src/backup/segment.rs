@@ -28,6 +28,8 @@ pub(crate) const HEAD: usize = 16 << 10;
 /// As many marks fit into that.
 pub(crate) const MARKS: usize = 250;
 const DIGEST: usize = 32;
+/// A recorder cannot write a larger packed body, because its Pod has no more disk.
+const LARGEST_BODY: u64 = 1 << 30;
 
 /// The second line of a file. It is never encrypted, so that listing and deleting need no key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +121,12 @@ impl Header {
         let header =
             serde_json::from_slice(&rest[..end]).ok().filter(valid).ok_or("its header is damaged")?;
         Ok((header, MAGIC.len() + end + 1))
+    }
+
+    /// The most bytes that its file can have. zstd and age add under 1 % to the body, and age has a header of its own.
+    pub(crate) fn largest_file(&self) -> usize {
+        let body = self.bytes.min(LARGEST_BODY) as usize;
+        body + body / 100 + (1 << 20)
     }
 
     pub(crate) fn span(&self) -> Span {

@@ -24,9 +24,10 @@ use self::{
     source::Source,
 };
 use crate::{
+    bolt,
     failure::Failure,
-    integrity::{IntegrityError, recognise},
-    keys::{self, Identities},
+    integrity::{IntegrityError, Kind, recognise},
+    keys::{self, Identities, NoKey},
     location::{Chunks, Location, Metadata},
     settings::Settings,
 };
@@ -37,6 +38,8 @@ const HEAD: usize = 512;
 const CHUNK: u64 = 1 << 20;
 /// Maximum nesting of formats. A `.tar.gz` in a zip archive has three.
 const DEPTH: usize = 4;
+/// By how much a member's own file may exceed twice the size in its header. bbolt doubles the file, or adds 16 MiB.
+const SLACK: u64 = 32 << 20;
 
 /// A snapshot, or the file of a prefix. Only the end of `chunks` shows whether its packing was whole.
 pub(crate) struct Content {
@@ -107,8 +110,7 @@ pub(crate) async fn open(location: &Arc<dyn Location>, settings: &Settings) -> R
     let identities = Identities::read(settings);
     let started = std::thread::Builder::new().spawn(move || {
         let mut search = Search { out, identities, found: None, skipped: Vec::new() };
-        if let Err(why) = search.run(format, &source) {
-            let refused = Failure::Permanent(format!("{uri} cannot be restored: {why}"));
+        if let Err(refused) = search.run(format, &source, uri) {
             let _ = search.out.blocking_send(Err(source.failure().unwrap_or(refused)));
         }
     });
@@ -145,22 +147,26 @@ struct Search {
 }
 
 impl Search {
-    fn run(&mut self, format: Format, source: &Source) -> Result<(), String> {
+    fn run(&mut self, format: Format, source: &Source, uri: String) -> Result<(), Failure> {
         let walked = match format {
             Format::Zip => self.zip(source),
             _ => self.file("its content", &mut RangeReader::new(source, 0..source.size), 0),
         };
         let format = format.name();
-        walked.map_err(|error| match error.kind() {
-            ErrorKind::Unsupported => error.to_string(),
-            ErrorKind::UnexpectedEof => format!("it was cut short: its {format} data ends too early"),
-            _ => format!("its {format} data is damaged: {error}"),
-        })?;
-        match self.found {
-            Some(_) => Ok(()),
-            None if self.skipped.is_empty() => Err(format!("its {format} data is empty")),
-            None => Err(format!("its {format} data holds no snapshot ({})", self.skipped.join("; "))),
-        }
+        let why = match walked {
+            Err(error) if error.get_ref().is_some_and(|cause| cause.is::<NoKey>()) => {
+                return Err(Failure::NoKey { uri, why: error.to_string() });
+            }
+            Err(error) => match error.kind() {
+                ErrorKind::Unsupported => error.to_string(),
+                ErrorKind::UnexpectedEof => format!("it was cut short: its {format} data ends too early"),
+                _ => format!("its {format} data is damaged: {error}"),
+            },
+            Ok(()) if self.found.is_some() => return Ok(()),
+            Ok(()) if self.skipped.is_empty() => format!("its {format} data is empty"),
+            Ok(()) => format!("its {format} data holds no snapshot ({})", self.skipped.join("; ")),
+        };
+        Err(Failure::Permanent(format!("{uri} cannot be restored: {why}")))
     }
 
     /// Only a few entries are named, and those with a special reason first.
@@ -185,7 +191,7 @@ impl Search {
                 return self.file(name, &mut Zstd::new(all, memory_limit())?, depth + 1);
             }
             (Some(Format::Tar), _) => return self.tar(&mut all, depth + 1),
-            (None, Ok(_)) => return self.stream_snapshot(name, &mut all),
+            (None, Ok(kind)) => return self.stream_snapshot(name, &kind, &mut all),
             // Its index is at its end, which a stream cannot jump to.
             (Some(Format::Zip), _) => self.skip(name, &IntegrityError::Packed("zip within another format")),
             (None, Err(why)) => self.skip(name, &why),
@@ -193,16 +199,25 @@ impl Search {
         Ok(())
     }
 
-    fn stream_snapshot(&mut self, name: &str, reader: &mut dyn Read) -> io::Result<()> {
+    fn stream_snapshot(&mut self, name: &str, kind: &Kind, reader: &mut dyn Read) -> io::Result<()> {
         if let Some(first) = self.found.replace(name.to_owned()) {
             return Err(refusal(format!(
                 "it holds more than one snapshot: {first} and {name}. Unpack it, and name one of them"
             )));
         }
+        let (mut size, mut known) = (0, None);
         loop {
             let mut chunk = Vec::with_capacity(CHUNK as usize);
             if reader.take(CHUNK).read_to_end(&mut chunk)? == 0 {
                 return Ok(());
+            }
+            size += chunk.len() as u64;
+            let known = *known.get_or_insert_with(|| bolt::size(&chunk).unwrap_or_default());
+            // The reader of a prefix file stops by itself after the last key.
+            if *kind == Kind::Database && size > known.saturating_mul(2).saturating_add(SLACK) {
+                return Err(refusal(format!(
+                    "it unpacks to far more than the {known} bytes that its database has, so it was damaged"
+                )));
             }
             self.out.blocking_send(Ok(chunk.into())).map_err(|_| ErrorKind::BrokenPipe)?;
         }

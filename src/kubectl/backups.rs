@@ -32,7 +32,16 @@ pub(crate) struct Stored<'a> {
 impl Stored<'_> {
     /// Whether a restore may choose it by its time. The copy before a restore in place has the data that was to be replaced.
     pub(crate) fn is_candidate(&self) -> bool {
-        !self.artifact.corrupt_alarm && !self.object.name_any().ends_with("-before-restore")
+        self.is_good() && !self.object.name_any().ends_with("-before-restore")
+    }
+
+    pub(crate) fn is_good(&self) -> bool {
+        !self.artifact.corrupt_alarm && !self.is_missing()
+    }
+
+    /// Whether the operator has found its file to be gone.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.artifact.missing_since.is_some()
     }
 }
 

@@ -35,6 +35,8 @@ pub(crate) struct Overview {
     /// Of the member that is closest to its quota.
     quota: Option<Quota>,
     last_backup: Option<LastBackup>,
+    /// The last sample restore that passed.
+    last_verified: Option<LastVerified>,
     /// The newest restorable window.
     window: Option<Window>,
     next_expiry: Option<Expiry>,
@@ -58,6 +60,12 @@ struct Quota {
 struct LastBackup {
     snapshot: String,
     taken_at: String,
+}
+
+#[derive(Serialize, Debug, Clone)]
+struct LastVerified {
+    snapshot: String,
+    at: String,
 }
 
 #[derive(Serialize, Debug, Clone)]
@@ -85,9 +93,11 @@ impl Overview {
         let quotas = members
             .filter_map(|m| Some(Quota { used_bytes: m.probe.status()?.db_size, quota_bytes: m.quota() }));
         let backups = environment.backups.as_ref();
-        let last =
-            backups.and_then(|backups| backups.stored().into_iter().rfind(|it| !it.artifact.corrupt_alarm));
+        let last = backups.and_then(|backups| backups.stored().into_iter().rfind(|it| it.is_good()));
         let window = backups.and_then(|backups| backups.windows().max_by_key(|window| &window.to));
+        let schedules = || backups.into_iter().flat_map(|backups| &backups.schedules);
+        let passed = schedules().filter_map(|it| it.status.as_ref()?.last_verified.as_ref());
+        let passed = passed.max_by_key(|passed| &passed.finished_at);
         let expiry = environment.next_expiry();
         let recorded = observed.cluster.status_or_default();
         let reported =
@@ -107,6 +117,10 @@ impl Overview {
             quota: quotas.max_by_key(Quota::percent).or(reported),
             last_backup: last
                 .map(|it| LastBackup { snapshot: it.object.name_any(), taken_at: show_time(it.time) }),
+            last_verified: passed.map(|it| LastVerified {
+                snapshot: it.name.clone(),
+                at: show_time(from_api(&it.finished_at)),
+            }),
             window: window
                 .map(|it| Window { from: show_time(from_api(&it.from)), to: show_time(from_api(&it.to)) }),
             next_expiry: expiry
@@ -125,14 +139,17 @@ impl Overview {
         };
         let is_open = backups.zip(window).is_some_and(|(backups, window)| backups.is_growing(window))
             && !overview.has(Reason::OperatorNotRunning);
-        let end =
-            |to| if is_open { format!("now. The recorder has confirmed {}", when(to)) } else { when(to) };
+        let end = |to| if is_open { "now".to_owned() } else { when(to) };
         let earlier = match backups.map_or(0, |backups| backups.windows().count()) {
             0 | 1 => "",
             _ => ". backup list shows earlier windows",
         };
         let restorable = window
             .map(|it| format!("{} to {}{earlier}", show_time(from_api(&it.from)), end(from_api(&it.to))));
+        let verified = match passed {
+            Some(passed) => Some(format!("{}, {}", when(from_api(&passed.finished_at)), passed.name)),
+            None => schedules().any(|it| it.spec.verify.is_some()).then(|| "no snapshot yet".to_owned()),
+        };
         let quota = overview.quota.as_ref();
         let unknown = |is_unknown: bool| is_unknown.then(|| "unknown".to_owned());
         let unread = Vec::from_iter(environment.unreadable.iter().filter_map(|it| it.split(". ").next()));
@@ -148,6 +165,7 @@ impl Overview {
                     .or(unknown(overview.report.health == Health::Unknown)),
             ),
             ("Last backup", Some(backup)),
+            ("Verified", verified),
             ("Restorable", restorable.or(unknown(backups.is_none()))),
             ("Next expiry", expiry.map(|it| format!("{}, {}", when(it.at), it.certificate))),
             ("Not checked", (!unread.is_empty()).then(|| unread.join(", "))),

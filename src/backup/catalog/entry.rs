@@ -1,5 +1,7 @@
 //! The catalog's entry for one snapshot: a small JSON file. docs/backup-formats.md describes it.
 
+use std::collections::BTreeSet;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
@@ -80,6 +82,12 @@ pub(crate) struct Entry {
 
 fn path(file: &str) -> String {
     format!("catalog/{file}.json")
+}
+
+/// The files that have an entry.
+pub(crate) async fn files(folder: &dyn Folder) -> Result<BTreeSet<String>, Failure> {
+    let listed = folder.list("catalog").await?;
+    Ok(listed.iter().filter_map(|entry| entry.path.strip_suffix(".json")).map(str::to_owned).collect())
 }
 
 impl Entry {

@@ -37,7 +37,7 @@ pub(crate) async fn mark(folder: &dyn Folder, chain: &str, number: u64) {
 }
 
 /// The next segments from the number `from` on, and when each was stored.
-pub(super) async fn page(folder: &dyn Folder, chain: &str, from: u64) -> Result<Vec<(u64, Time)>, Failure> {
+pub(crate) async fn page(folder: &dyn Folder, chain: &str, from: u64) -> Result<Vec<(u64, Time)>, Failure> {
     folder.page(&format!("{FOLDER}/{chain}"), from).await
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) time: Option<Time>,
 }
 
-fn describe(span: &Span) -> String {
+pub(super) fn describe(span: &Span) -> String {
     let (from, to) = (span.from, span.to);
     format!("revisions {} to {} ({} to {})", from.revision, to.revision, show(from.time), show(to.time))
 }
@@ -83,6 +83,7 @@ impl Catalog {
         requested: Time,
         replaces: Option<ClusterId>,
     ) -> Result<Option<String>, Failure> {
+        self.rewound = true;
         let is_later = |found: &mut StoredSnapshot| {
             let is_copy = found.file.contains("-before-restore.db") && found.cluster_id == replaces;
             is_copy || found.time > requested
@@ -137,21 +138,42 @@ impl Catalog {
                         time: Some(found.time),
                     }),
                     (None, Some(run)) => Ok(self.through(run, revision, None)),
-                    (None, None) => Err(self.outside(&format!("revision {revision}"), None)),
+                    (None, None) => Err(self.outside(target, &format!("revision {revision}"), None)),
                 }
             }
             (Target::Time(time), None) => {
                 let taken = self
                     .usable()
                     .rfind(|found| found.time == time)
-                    .ok_or_else(|| self.outside(&show(time), Some(time)))?;
+                    .ok_or_else(|| self.outside(target, &show(time), Some(time)))?;
                 Ok(Plan { bases: vec![taken], revision: None, run: None, time: Some(time) })
             }
         }
     }
 
     fn refusal(&self, why: &str) -> Failure {
-        Failure::Transient(format!("{} {why}", self.uri()))
+        self.refusal_for_now(why, false)
+    }
+
+    /// `may_pass` is whether a file that is still to be stored can end the refusal.
+    fn refusal_for_now(&self, why: &str, may_pass: bool) -> Failure {
+        let message = format!("{} {why}", self.uri());
+        if may_pass { Failure::Transient(message) } else { Failure::Permanent(message) }
+    }
+
+    /// Whether a recorder works, so that the operator will store the snapshot that its segments lack.
+    fn awaits_snapshot(&self) -> bool {
+        !self.rewound && self.chains.runs.iter().any(|run| now().since(run.span.to.time) < STORED_WITHIN)
+    }
+
+    /// Whether the folder has backups from after the target. If not, the target may still be on its way.
+    fn has_passed(&self, target: Target) -> bool {
+        let snapshots = self.snapshots.iter().map(|found| found.base().point);
+        snapshots.chain(self.chains.runs.iter().map(|run| run.span.to)).any(|point| match target {
+            Target::Latest => false,
+            Target::Time(time) => point.time > time && now().since(time) > STORED_WITHIN,
+            Target::Revision(revision) => point.revision > revision,
+        })
     }
 
     /// What cannot be read, as a further sentence of a refusal. With a time, only in the snapshot and the chain before it.
@@ -168,7 +190,7 @@ impl Catalog {
         doubt.or(broken).map(|problem| format!(". {problem}")).unwrap_or_default()
     }
 
-    fn outside(&self, target: &str, time: Option<Time>) -> Failure {
+    fn outside(&self, target: Target, shown: &str, time: Option<Time>) -> Failure {
         let windows = self.windows();
         let mut has: Vec<String> =
             windows.iter().rev().take(SHOWN).map(|(_, window)| describe(window)).collect();
@@ -180,10 +202,10 @@ impl Catalog {
         let is_recent =
             is_recording && time.is_some_and(|time| now().since(time) < STORED_WITHIN && time <= now());
         let late = if is_recent { ". The recorder may store that time within a minute" } else { "" };
-        self.refusal(&format!(
-            "does not have {target}. It has {}{broken}{late}. See `kubectl etcd backup list`",
-            has.join(", and ")
-        ))
+        let has = has.join(", and ");
+        let why =
+            format!("does not have {shown}. It has {has}{broken}{late}. See `kubectl etcd backup list`");
+        self.refusal_for_now(&why, !self.has_passed(target))
     }
 
     fn through<'a>(&'a self, run: &'a Run, revision: i64, time: Option<Time>) -> Plan<'a> {
@@ -270,10 +292,11 @@ impl Catalog {
                 Some(_) => format!("restore revision {}", end.revision),
                 None => format!("name the file {}", newest.file),
             };
-            return Err(self.refusal(&format!(
+            let why = format!(
                 "has writes after {} that cannot be restored: {why}. To accept their loss, {instead}",
                 show(end.time)
-            )));
+            );
+            return Err(self.refusal_for_now(&why, self.awaits_snapshot()));
         }
         Ok(match run.filter(|_| newest.revision != Some(end.revision)) {
             Some(run) => self.through(run, end.revision, Some(end.time)),
@@ -292,6 +315,10 @@ impl Catalog {
             }
             None => ". Check the name of the folder".to_owned(),
         };
-        self.refusal(&format!("has no snapshot to choose{has}"))
+        // An empty folder may be a copy that has just begun.
+        self.refusal_for_now(
+            &format!("has no snapshot to choose{has}"),
+            self.anything.is_none() || self.awaits_snapshot(),
+        )
     }
 }

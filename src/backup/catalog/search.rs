@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use etcd_operator_core::{kinds::windows::Point, time::Time};
 
 use super::numbers;
@@ -12,6 +13,9 @@ use crate::{
 };
 
 pub(super) const MISSING: &str = "it is missing";
+
+/// Bytes that are read of a file without asking its header. A segment is sealed at 4 MiB, after a whole revision.
+const ORDINARY: usize = 8 << 20;
 
 pub(crate) fn unusable(folder: &dyn Folder, chain: &str, number: u64, why: &str) -> Failure {
     Failure::Permanent(format!("{}{} cannot be restored: {why}", folder.uri(), segment::path(chain, number)))
@@ -30,10 +34,25 @@ pub(crate) async fn header(folder: &dyn Folder, chain: &str, number: u64) -> Res
     header.map_err(|why| unusable(folder, chain, number, why))
 }
 
-/// The same for the whole file.
+/// The file of a segment, unless it is missing or larger than its header allows.
+async fn read(folder: &dyn Folder, path: &str) -> Result<Result<Bytes, &'static str>, Failure> {
+    let mut limit = ORDINARY;
+    loop {
+        let Some(file) = folder.get(path, limit + 1).await? else { return Ok(Err(MISSING)) };
+        if file.len() <= limit {
+            return Ok(Ok(file));
+        }
+        limit = match Header::parse(&file).map(|(header, _)| header.largest_file()) {
+            Ok(largest) if file.len() <= largest => largest,
+            Ok(_) => return Ok(Err("it is far larger than its header says, so it was damaged")),
+            Err(why) => return Ok(Err(why)),
+        };
+    }
+}
+
+/// Like [`header`], for the whole file.
 pub(crate) async fn segment(folder: &dyn Folder, chain: &str, number: u64) -> Result<Segment, Failure> {
-    let file = folder.get(&segment::path(chain, number), usize::MAX).await?;
-    let found = file.ok_or(MISSING).and_then(|file| Segment::parse(&file));
+    let found = read(folder, &segment::path(chain, number)).await?.and_then(|file| Segment::parse(&file));
     let found = found.and_then(|found| in_place(&found.header, chain, number).map(|()| found));
     match found {
         Ok(found) => Ok(found),

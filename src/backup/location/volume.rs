@@ -31,13 +31,29 @@ pub(crate) struct File {
     path: PathBuf,
 }
 
+/// For an operation that only reads.
+fn read_failure(what: &str, path: &Path, error: &io::Error) -> Failure {
+    failure_with(
+        what,
+        path,
+        error,
+        "read access. In a Pod, fsGroup does not apply to a volume that is only read",
+    )
+}
+
+/// For an operation that writes.
 fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
-    let advice = match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            ". Give the user access. In a Pod, fsGroup does not apply to a volume that is only read"
-        }
-        _ => "",
-    };
+    let access = "write access to the folder. In a Pod, podSecurityContext.fsGroup does that, but not on every NFS or hostPath volume";
+    failure_with(what, path, error, access)
+}
+
+fn failure_with(what: &str, path: &Path, error: &io::Error, access: &str) -> Failure {
+    #[cfg(unix)]
+    let user = format!("user ID {}", rustix::process::geteuid().as_raw());
+    #[cfg(not(unix))]
+    let user = "the user";
+    let is_denied = error.kind() == ErrorKind::PermissionDenied;
+    let advice = if is_denied { format!(". Give {user} {access}") } else { String::new() };
     Failure::Transient(format!("cannot {what} {}: {error}{advice}", path.display()))
 }
 
@@ -75,6 +91,11 @@ impl File {
         Ok(Self { path: Path::new(mount).join(below) })
     }
 
+    /// A file that the plugin's user has named.
+    pub(crate) fn at(path: &Path) -> Self {
+        Self { path: std::path::absolute(path).unwrap_or_else(|_| path.to_owned()) }
+    }
+
     /// The marker file, which holds the UID of the EtcdSnapshot and, in a second line, the checksum. The Go operator uses
     /// the same name.
     fn marker(&self) -> PathBuf {
@@ -99,7 +120,7 @@ impl Location for File {
             Ok(meta) if meta.is_file() => (meta.len(), crate::time::modified(&meta)),
             Ok(_) => return Err(Failure::Permanent(format!("{} is not a file", self.path.display()))),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failure("check", &self.path, &error)),
+            Err(error) => return Err(read_failure("check", &self.path, &error)),
         };
         let marker = fs::read_to_string(self.marker()).await.unwrap_or_default();
         let mut lines = marker.lines().map(|line| line.trim().to_owned());
@@ -108,11 +129,12 @@ impl Location for File {
 
     async fn read(&self, from: u64) -> Result<Chunks, Failure> {
         let path = self.path.clone();
-        let mut file = fs::File::open(&path).await.map_err(|error| failure("read", &path, &error))?;
-        file.seek(SeekFrom::Start(from)).await.map_err(|error| failure("read", &path, &error))?;
+        let mut file = fs::File::open(&path).await.map_err(|error| read_failure("read", &path, &error))?;
+        file.seek(SeekFrom::Start(from)).await.map_err(|error| read_failure("read", &path, &error))?;
         let chunks = futures::stream::try_unfold((file, path), async |(mut file, path)| {
             let mut chunk = BytesMut::with_capacity(CHUNK);
-            let read = file.read_buf(&mut chunk).await.map_err(|error| failure("read", &path, &error))?;
+            let read =
+                file.read_buf(&mut chunk).await.map_err(|error| read_failure("read", &path, &error))?;
             Ok::<_, Failure>((read > 0).then(|| (chunk.freeze(), (file, path))))
         });
         Ok(chunks.boxed())
@@ -273,5 +295,20 @@ impl Sink for PartialFile {
 
     async fn abort(self: Box<Self>) {
         let _ = fs::remove_file(&self.part).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn the_advice_for_a_denied_write_names_the_user_id_and_is_not_that_for_a_read() {
+        let (path, denied) = (Path::new("/snapshots"), io::Error::from(ErrorKind::PermissionDenied));
+        let give = format!("Give user ID {}", rustix::process::geteuid().as_raw());
+        let write = failure("create", path, &denied).to_string();
+        assert!(write.contains(&format!("{give} write access")) && !write.contains("only read"), "{write}");
+        assert!(read_failure("read", path, &denied).to_string().contains(&format!("{give} read access")));
     }
 }

@@ -80,6 +80,11 @@ impl Sum {
     }
 }
 
+/// Reads the unpacked file at `uri` to its end, and returns what it is.
+pub(crate) async fn check(uri: String, chunks: Chunks) -> Result<Artifact, Failure> {
+    Reader::begin(uri, chunks).await?.finish().await
+}
+
 /// A file that is being read. Nothing of it is verified before [`Reader::finish`].
 pub(super) struct Reader {
     pub(super) head: Head,
@@ -93,11 +98,14 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) async fn open(location: &Arc<dyn Location>) -> Result<Self, Failure> {
-        let content = unpack::open(location, env()).await?;
+        Self::begin(location.uri(), unpack::open(location, env()).await?.chunks).await
+    }
+
+    async fn begin(uri: String, chunks: Chunks) -> Result<Self, Failure> {
         let mut reader = Self {
             head: Head::default(),
-            uri: location.uri(),
-            chunks: content.chunks.fuse().boxed(),
+            uri,
+            chunks: chunks.fuse().boxed(),
             chunk: Bytes::new(),
             sum: Sum::default(),
             read: 0,
@@ -156,7 +164,11 @@ impl Reader {
         while out.len() < length {
             if self.chunk.is_empty() {
                 let Some(chunk) = self.chunks.next().await else { break };
-                self.chunk = chunk?;
+                // The restore of a prefix ends without its key.
+                self.chunk = chunk.map_err(|failure| match failure {
+                    Failure::NoKey { .. } => Failure::Permanent(failure.to_string()),
+                    other => other,
+                })?;
             }
             let some = self.chunk.len().min(length - out.len());
             out.extend_from_slice(&self.chunk.split_to(some));

@@ -1,6 +1,6 @@
 //! Saves the keys of one prefix to a file, and restores them into a running cluster.
 
-mod file;
+pub(crate) mod file;
 mod record;
 mod restore;
 mod save;

@@ -8,7 +8,10 @@ use std::{
 };
 
 use etcd_operator_core::{
-    kinds::windows::{Point, Span},
+    kinds::{
+        file_check::Listing,
+        windows::{Point, Span},
+    },
     time::Time,
 };
 use futures::{StreamExt as _, stream};
@@ -65,6 +68,7 @@ pub(super) struct Report {
     /// When the cluster was last seen at the revision that is stored.
     idle_until: Cell<Time>,
     pub(super) auth_revision: Cell<u64>,
+    pub(super) listing: RefCell<Option<Listing>>,
     problems: RefCell<[Option<String>; 2]>,
 }
 
@@ -130,6 +134,11 @@ impl Report {
         }
     }
 
+    /// The run that this process adds to.
+    pub(super) fn live_run(&self) -> Option<Run> {
+        self.runs.borrow().as_ref()?.last().filter(|_| self.live.get()).cloned()
+    }
+
     fn live_span(&self) -> Option<Span> {
         self.runs.borrow().as_ref()?.last().map(|run| run.span).filter(|_| self.live.get())
     }
@@ -170,6 +179,7 @@ impl Report {
             "behind": self.is_behind(),
             "authRevision": self.auth_revision.get(),
             "problem": self.problems.borrow().iter().flatten().next(),
+            "listing": self.listing.borrow().as_ref().map(|it| json!({"at": time::show(it.at), "files": it.files, "from": it.from})),
         })
     }
 

@@ -3,9 +3,10 @@
 use std::{cell::Cell, convert::Infallible, time::Duration};
 
 use bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
+    check::{Holes, list_snapshots},
     destination::Destination,
     report::{Part, RUNS, Report, log},
     spool::Spool,
@@ -22,7 +23,10 @@ use crate::{
 
 /// For one segment, which has up to 4 MiB and one revision.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How soon segments that a lifecycle rule or a user has deleted are noticed.
+/// How soon the loss of a snapshot, or of one of the last 1,000 segments, is noticed. That takes three requests. A folder with
+/// several pages of files is checked less often, so that the rate of requests stays the same.
+const CHECK: Duration = Duration::from_secs(120);
+/// How soon the loss of an older segment is noticed.
 const LISTING: Duration = Duration::from_secs(3_600);
 /// How many segments at the end of each chain that listing covers. Steady writes make fewer in a day.
 const CHECKED: u64 = 20_000;
@@ -90,12 +94,29 @@ impl Store<'_> {
         Ok(self.is_atomic.get() == Some(true))
     }
 
-    pub(super) async fn list_hourly(&self) -> Infallible {
+    pub(super) async fn check_files(&self) -> Infallible {
+        let (mut holes, mut listed, mut pages) = (Holes::default(), Instant::now(), 1);
         loop {
-            sleep(LISTING).await;
-            match self.chains(CHECKED).await {
-                Ok(chains) => self.report.listed(chains.runs, true),
-                Err(failure) => log(&failure.to_string()),
+            sleep(CHECK * u32::try_from(pages).unwrap_or(1)).await;
+            let checked = async {
+                let folder = self.destination.folder();
+                let listing;
+                (listing, pages) =
+                    list_snapshots(&*folder, self.timeline.rsplit('_').next().unwrap_or_default()).await?;
+                self.report.listing.replace(Some(listing));
+                let has_lost = match self.report.live_run() {
+                    Some(run) => holes.have_grown(&*folder, &run).await?,
+                    None => false,
+                };
+                if has_lost || listed.elapsed() >= LISTING {
+                    self.report.listed(self.chains(CHECKED).await?.runs, true);
+                    listed = Instant::now();
+                }
+                Ok::<_, Failure>(())
+            };
+            if let Err(failure) = checked.await {
+                log(&failure.to_string());
+                holes = Holes::default();
             }
         }
     }
@@ -160,7 +181,7 @@ impl Store<'_> {
             return Ok(true);
         }
         // It is ours if only the answer was lost.
-        let stored = self.destination.folder().get(path, usize::MAX).await?;
+        let stored = self.destination.folder().get(path, file.len() + 1).await?;
         let busy = || {
             Failure::Transient(format!(
                 "another upload of {}{path} is under way",

@@ -102,6 +102,7 @@ fn a_newest_file_of_another_size_or_another_writer_does_not_count() {
         write("new.db", content);
         write("new.db.uid", uid);
         assert_eq!(agent("find-snapshot", &[place.clone()]).status.success(), fault.is_empty(), "{fault}");
+        assert_eq!(agent("check-snapshot", &[place.clone()]).status.success(), fault.is_empty(), "{fault}");
         let said = delete(&place, "old", "uid-1", "new").err().unwrap_or_default();
         assert!(said.contains(fault) && folder.0.join("old.db").exists() != fault.is_empty(), "{said}");
     }

@@ -119,6 +119,7 @@ pub(crate) fn fatal_exit(m: &MemberFacts) -> Option<Reason> {
         | PodFailure::ImageNotFound(_)
         | PodFailure::CannotStart(_)
         | PodFailure::Misconfigured(_)
-        | PodFailure::Restore(_) => None,
+        | PodFailure::Restore(_)
+        | PodFailure::Unrestorable(_) => None,
     }
 }

@@ -26,6 +26,9 @@ pub fn of_restore(what: &str, bytes: u64) -> String {
     format!("{what}{RESTORED}{bytes}")
 }
 
+/// The exit code of a restore that every further attempt would end with too. It is `EX_DATAERR` of sysexits.h.
+pub const UNRESTORABLE: u8 = 65;
+
 /// In the message of a restore whose users are older than its keys.
 pub const OLDER_USERS: &str = "Later changes of users, passwords or roles are missing";
 

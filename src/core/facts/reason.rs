@@ -247,9 +247,10 @@ reasons! {
     ///
     /// To end it now, set the annotation that the message names.
     Warning FormerCATrusted,
-    /// Members of etcd 3.6.0 to 3.6.3 can crash at every start once another member has been removed.
+    /// This etcd version can crash at every start once another member has been removed, or it lets clients bypass their roles
+    /// while authentication is enabled. The warning blocks nothing.
     ///
-    /// Set spec.version to 3.6.4 or newer. That also starts a member that already crashes.
+    /// Set spec.version to the version in the message, or a newer one. That also starts a member that already crashes.
     Warning VersionHasKnownBug,
     /// The members run with a quantity that is probably a mistake, such as 512m of memory, which is half a byte. A new
     /// quantity of that kind is refused with InvalidSpec.
@@ -476,6 +477,12 @@ reasons! {
     /// Revisions were lost to the continuous backup, usually to a compaction while its recorder was down. The operator
     /// takes a snapshot, with which a new window begins.
     Warning BackupGap,
+    /// A stored snapshot or segment is gone from the store, or was replaced. If that is the newest snapshot, the operator
+    /// takes another.
+    ///
+    /// Check the bucket's lifecycle rules, and what else may delete there. `kubectl etcd backup verify <cluster>` names every
+    /// missing file.
+    Warning BackupFileMissing,
 
     // Recovery from lost quorum.
 

@@ -503,6 +503,8 @@ pub enum PodFailure {
     CrashLooping(String),
     /// The snapshot could not be restored. Holds the agent's message.
     Restore(String),
+    /// The same, and no further attempt can succeed: the backup is damaged, or lacks the target.
+    Unrestorable(String),
 }
 
 impl PodFailure {
@@ -514,7 +516,7 @@ impl PodFailure {
             PodFailure::CannotStart(_) | PodFailure::Misconfigured(_) => Reason::PodCannotStart,
             PodFailure::OutOfMemory => Reason::PodOutOfMemory,
             PodFailure::CrashLooping(_) => Reason::PodCrashLooping,
-            PodFailure::Restore(_) => Reason::RestoreFailed,
+            PodFailure::Restore(_) | PodFailure::Unrestorable(_) => Reason::RestoreFailed,
         }
     }
 
@@ -546,7 +548,8 @@ impl PodFailure {
             | PodFailure::CannotStart(message)
             | PodFailure::Misconfigured(message)
             | PodFailure::CrashLooping(message)
-            | PodFailure::Restore(message) => message,
+            | PodFailure::Restore(message)
+            | PodFailure::Unrestorable(message) => message,
             PodFailure::OutOfMemory => {
                 "etcd used more memory than its limit. Raise spec.resources.limits.memory"
             }

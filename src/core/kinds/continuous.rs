@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::{
     api::exceeds_quota,
     kinds::{
+        file_check::Listing,
         snapshot::{AgentView, TerminationMessage},
         windows::{Base, Span},
     },
@@ -121,6 +122,8 @@ pub struct RecorderReport {
     pub auth_revision: u64,
     /// Why it cannot read from etcd or write to the store.
     pub problem: Option<String>,
+    /// The schedule's snapshots in the store. None until they are listed.
+    pub listing: Option<Listing>,
 }
 
 /// The status of a continuous backup.
@@ -138,6 +141,19 @@ impl ContinuousRecord {
     /// The lag for a metric. It grows if the status is overdue.
     pub fn lag_at(&self, now: Time) -> Duration {
         self.lag + now.since(self.observed + REFRESH + GRACE)
+    }
+
+    /// The message about a window that ends earlier than it did in `old`. Retention moves only the start of a window.
+    pub fn describe_cut(&self, old: &Self) -> Option<String> {
+        // The status has whole seconds.
+        let start = |window: &Span| (window.cluster, window.from.revision, window.from.time.0 / 1_000);
+        old.windows.iter().find_map(|was| {
+            let ends = self.windows.iter().filter(|window| start(window) == start(was));
+            let (end, former) = (ends.map(|window| window.to.revision).max()?, was.to.revision);
+            (end < former).then(|| {
+                format!("segments are gone from the store, so a restorable window ends at revision {end} instead of {former}")
+            })
+        })
     }
 }
 
@@ -162,6 +178,16 @@ impl ContinuousView {
     fn reported(&self) -> Option<(&RecorderReport, &Span)> {
         let report = self.report.as_ref()?.as_ref().ok()?;
         Some((report, report.recorded.last()?))
+    }
+
+    /// The snapshots that the recorder has found in the store.
+    pub fn listing(&self) -> Option<&Listing> {
+        self.report.as_ref()?.as_ref().ok()?.listing.as_ref()
+    }
+
+    /// The revision after which the segments have no gap.
+    pub fn recorded_from(&self) -> Option<i64> {
+        self.reported().map(|(_, span)| span.from.revision)
     }
 
     /// A snapshot may be ahead of the segments. The time matters only if a cluster was rolled back and reuses revisions.
@@ -218,7 +244,8 @@ impl ContinuousView {
         let calm = self.is_starting(now) || old.lag.max(new.lag) <= MAX_LAG;
         // Half, because a timer may fire early, and the status has whole seconds.
         let lasts = if calm { REFRESH } else { POLL / 2 };
-        if starts(&old) == starts(&new) && now < old.observed + lasts { old } else { new }
+        let is_same = starts(&old) == starts(&new) && new.describe_cut(&old).is_none();
+        if is_same && now < old.observed + lasts { old } else { new }
     }
 
     /// The reason and message for the schedule's condition, unless writes are being recorded and can be restored.

@@ -4,6 +4,7 @@ pub mod continuous;
 pub mod defrag;
 pub mod defrag_exclusion;
 pub mod defrag_policy;
+pub mod file_check;
 pub mod prefix_restore;
 pub mod shared_folder;
 pub mod snapshot;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::{
     kinds::{
+        file_check::{StoredFile, describe_loss},
         snapshot::{AgentView, ClusterState, TerminationMessage},
         verification::{VerificationStep, VerificationView},
     },
@@ -23,6 +24,8 @@ const SECOND: u64 = 1_000;
 const KEPT_FAILURES: usize = 3;
 /// The time between unscheduled snapshots after a failure, or when there have been too many.
 const EXTRA_PAUSE: Duration = Duration::from_secs(600);
+/// Unscheduled snapshots in an hour up to which a lost file is replaced at once. A store may lose every file.
+const FOR_LOSSES: usize = 6;
 /// A snapshot has the data of its last attempt, which begins at most this long after its creation.
 const LAST_ATTEMPT: Duration = Duration::from_secs(900);
 /// A snapshot that is created later than this after its time makes up for a missed one.
@@ -70,6 +73,8 @@ pub struct ScheduleView {
     pub needs_extra: Option<usize>,
     /// Whether it has a continuous backup.
     pub records: bool,
+    /// The revision after which its recorder's segments have no gap.
+    pub recorded_from: Option<i64>,
     /// What is wrong with its continuous backup.
     pub continuous: Option<(Reason, String)>,
 }
@@ -102,8 +107,17 @@ pub struct ScheduledSnapshot {
     pub verified: bool,
     /// When the last Pod was created that failed to delete its file.
     pub deletion_failed: Option<Time>,
+    /// Its file.
+    pub file: StoredFile,
     /// Current phase.
     pub state: SnapshotState,
+}
+
+impl ScheduledSnapshot {
+    /// Whether a restore may choose it, once it is stored.
+    fn is_good(&self) -> bool {
+        !self.corrupt && !self.file.missing
+    }
 }
 
 /// A Pod that deletes a stored file, or checks that one exists.
@@ -215,8 +229,29 @@ fn verify(schedule: &ScheduleView, now: Time) -> Option<VerificationStep> {
     if saving || schedule.suspended || schedule.cluster != ClusterState::Formed {
         return None;
     }
-    let all: Vec<_> = stored(schedule).map(|snapshot| (snapshot.name.as_str(), snapshot.due)).collect();
+    let window = last_window(schedule);
+    let all: Vec<_> = window.iter().map(|snapshot| (snapshot.name.as_str(), snapshot.due)).collect();
     schedule.verification.begin(&all, now)
+}
+
+/// The snapshot that a restore would use, and before it those whose sample restore says something about it. A restore, a
+/// recovery, an upgrade, another destination and a gap each begin a new window.
+fn last_window(schedule: &ScheduleView) -> Vec<&ScheduledSnapshot> {
+    let mut window: Vec<_> = stored(schedule).filter(|snapshot| snapshot.is_good()).collect();
+    let Some(newest) = window.last().copied() else { return window };
+    window.retain(|it| {
+        (it.former, &it.location, &it.file.etcd_version)
+            == (newest.former, &newest.location, &newest.file.etcd_version)
+    });
+    // Retention moves the start of the segments too, but only a gap causes an extra snapshot.
+    let first =
+        schedule.recorded_from.and_then(|from| window.iter().position(|it| it.file.revision >= Some(from)));
+    window.split_off(first.filter(|first| window[*first].extra).unwrap_or(0))
+}
+
+/// The newest stored snapshot, if its file is gone.
+fn lost_newest(schedule: &ScheduleView) -> Option<&ScheduledSnapshot> {
+    stored(schedule).next_back().filter(|newest| newest.file.missing)
 }
 
 fn take_or_expire(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> ScheduleDecision {
@@ -306,7 +341,7 @@ fn is_extra_due(schedule: &ScheduleView, now: Time) -> bool {
             .iter()
             .filter(move |taken| taken.extra && !taken.former && now < taken.created + time)
     };
-    schedule.needs_extra.is_some_and(|hourly| {
+    schedule.needs_extra.max(lost_newest(schedule).map(|_| FOR_LOSSES)).is_some_and(|hourly| {
         let may_hurry = within(Duration::from_secs(3_600)).count() < hourly;
         within(EXTRA_PAUSE).all(|taken| may_hurry && taken.state == SnapshotState::Stored)
     })
@@ -401,7 +436,7 @@ pub(crate) fn latest(first: Time, now: Time, after: Cron<'_>) -> Time {
     found
 }
 
-fn is_running(schedule: &ScheduleView) -> bool {
+pub(super) fn is_running(schedule: &ScheduleView) -> bool {
     schedule.snapshots.iter().any(|snapshot| matches!(snapshot.state, SnapshotState::Running(_)))
 }
 
@@ -411,7 +446,7 @@ fn needs_volume(schedule: &ScheduleView) -> bool {
     schedule.snapshots.iter().any(|taken| taken.on_volume && taken.state == SnapshotState::Running(None))
 }
 
-fn stored(schedule: &ScheduleView) -> impl DoubleEndedIterator<Item = &ScheduledSnapshot> {
+pub(super) fn stored(schedule: &ScheduleView) -> impl DoubleEndedIterator<Item = &ScheduledSnapshot> {
     schedule.snapshots.iter().filter(|snapshot| snapshot.state == SnapshotState::Stored)
 }
 
@@ -428,14 +463,14 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
         return None;
     }
     // Under the CORRUPT alarm a new snapshot may come from the wrong member. Only the user can tell which are good.
-    if schedule.members_differ || !schedule.serves || schedule.restores {
+    if schedule.members_differ || !schedule.serves || schedule.restores || lost_newest(schedule).is_some() {
         return None;
     }
-    let mut older = stored(schedule).rev().skip_while(|snapshot| snapshot.corrupt);
+    let mut older = stored(schedule).rev().skip_while(|snapshot| !snapshot.is_good());
     let newest = older.next()?;
     // Go by the snapshots' own status: the schedule's status is lost when the schedule is recreated.
     let verifies = schedule.verification.interval.is_some();
-    let verified = stored(schedule).rfind(|snapshot| verifies && snapshot.verified);
+    let verified = stored(schedule).rfind(|snapshot| verifies && snapshot.verified && !snapshot.file.missing);
     // Extra snapshots must not shorten the time that keepLast covers.
     let counts = |snapshot: &ScheduledSnapshot| usize::from(!snapshot.extra);
     let (mut newer, mut rank, mut age, mut expired) = (newest, counts(newest), Duration::ZERO, Vec::new());
@@ -448,8 +483,8 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
         // With segments, a snapshot serves every moment up to the next one.
         let unused_for = if schedule.records { age.saturating_sub(LAST_ATTEMPT) } else { own_age };
         let old = last.is_none_or(|last| rank >= last) && time.is_none_or(|time| unused_for > time);
-        // A snapshot from under the CORRUPT alarm pushes no good one out, by number or by age.
-        if !snapshot.corrupt {
+        // A snapshot from under the CORRUPT alarm, or without its file, pushes no good one out, by number or by age.
+        if snapshot.is_good() {
             (newer, rank, age) = (snapshot, rank + counts(snapshot), own_age);
         }
         let is_sample = verified == Some(snapshot) || schedule.verification.keeps(&snapshot.name);
@@ -508,7 +543,11 @@ fn health(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> (Reason, Strin
         );
         return (Reason::StaleBackup, message);
     }
-    if let Some(trouble) = trouble.or_else(|| schedule.continuous.clone()) {
+    let lost = lost_newest(schedule).map(|lost| {
+        let advice = "The operator takes a new snapshot. Check the lifecycle rules of the store";
+        (Reason::BackupFileMissing, format!("{}. {advice}", describe_loss(&lost.name)))
+    });
+    if let Some(trouble) = trouble.or(lost).or_else(|| schedule.continuous.clone()) {
         return trouble;
     }
     if schedule.members_differ {

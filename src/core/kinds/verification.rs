@@ -140,7 +140,7 @@ impl VerificationView {
         pod.failure(saving, now).map(ended).map(VerificationStep::Failed).or_else(again)
     }
 
-    /// The sample restore that is due. `stored` has each stored snapshot with the time that it was due, oldest first.
+    /// The sample restore that is due. `stored` has each snapshot of the last window with the time that it was due, oldest first.
     pub(crate) fn begin(&self, stored: &[(&str, Time)], now: Time) -> Option<VerificationStep> {
         let (interval, &(newest, due)) = (self.interval?, stored.last()?);
         if self.pod().is_some() || self.pods.iter().any(|pod| pod.snapshot == newest) {

@@ -25,6 +25,8 @@ pub enum BackupAction {
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
+    /// Read every file of a cluster's backups or of a folder. Exit code 1 if one is missing or damaged
+    Verify(VerifyArgs),
     /// Write an ordinary snapshot file for any point in a folder of backups. Needs no Kubernetes
     Export {
         /// s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY, or a local directory
@@ -37,10 +39,35 @@ pub enum BackupAction {
         /// latest, a revision, or a time such as "2026-12-18 03:00 UTC" or "10m ago"
         #[arg(long, value_name = "POINT", default_value = "latest", allow_hyphen_values = true)]
         at: String,
-        /// File with private keys of age, or - for standard input. May be repeated
-        #[arg(short, long, value_name = "FILE")]
-        identity: Vec<PathBuf>,
+        /// The private keys.
+        #[command(flatten)]
+        keys: KeyArgs,
     },
+}
+
+/// The keys for encrypted backups.
+#[derive(Args, Debug)]
+pub struct KeyArgs {
+    /// File with private keys of age, or - for standard input. May be repeated
+    #[arg(short, long, value_name = "FILE")]
+    pub identity: Vec<PathBuf>,
+}
+
+/// The arguments of `backup verify`.
+#[derive(Args, Debug)]
+pub struct VerifyArgs {
+    /// Name of the EtcdCluster, or s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or a local directory
+    #[arg(value_name = "CLUSTER|FOLDER")]
+    pub folder: Option<String>,
+    /// How the store is read.
+    #[command(flatten)]
+    pub options: FolderArgs,
+    /// The private keys.
+    #[command(flatten)]
+    pub keys: KeyArgs,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Format,
 }
 
 /// How an object store is reached.

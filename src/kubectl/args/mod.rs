@@ -365,10 +365,13 @@ pub enum SnapshotAction {
         #[command(flatten)]
         arg: ClusterArg,
     },
-    /// Verify a snapshot file. Exit code 1 if it is incomplete or corrupt
+    /// Check a snapshot file as a restore does, also a packed or encrypted one. Exit code 1 unless it is whole
     Status {
         /// The file.
         file: PathBuf,
+        /// The private keys.
+        #[command(flatten)]
+        keys: backup::KeyArgs,
     },
 }
 

@@ -1,23 +1,24 @@
-//! `kubectl etcd backup`: sets up, takes and lists backups, and reads a folder of them without the operator and without Kubernetes.
+//! `kubectl etcd backup`: sets up, takes, lists and verifies backups, and reads a folder of them without the operator and without Kubernetes.
 
 mod folder;
+pub(super) mod keys;
 mod list;
 mod now;
 pub(super) mod point;
 mod schedule;
+mod verify;
 
-use std::{
-    fs::File,
-    io::{self, Read as _},
-    path::{Path, PathBuf},
-};
+use std::path::Path;
 
 use etcd_operator_backup::{Catalog, Settings};
 use k8s_openapi::jiff::Timestamp;
 
 use super::{Failure, Screen, Value, progress, render};
 use crate::{
-    args::{Format, backup::BackupAction},
+    args::{
+        Format,
+        backup::{BackupAction, KeyArgs},
+    },
     connect::Session,
     interrupt::Scratch,
 };
@@ -35,7 +36,7 @@ pub(super) async fn run(
         BackupAction::List { folder, options, output } => {
             let style = screen.style(output == Format::Wide);
             let listing = match folder.as_deref() {
-                Some(folder) if list::is_folder(folder, &options) => {
+                Some(folder) if folder::has_options(&options) || folder::is_folder(folder) => {
                     let settings = folder::settings(folder, &options, flags.namespace.as_deref())?;
                     progress::show("listing the folder");
                     list::Listing::of_folder(&Catalog::read(&settings).await?)
@@ -44,40 +45,23 @@ pub(super) async fn run(
             };
             screen.write(render(&listing.frame(style), output)?)
         }
-        BackupAction::Export { folder, options, file, at, identity } => {
+        BackupAction::Verify(arguments) => verify::run(session, &arguments, screen).await,
+        BackupAction::Export { folder, options, file, at, keys } => {
             let settings = folder::settings(&folder, &options, flags.namespace.as_deref())?;
-            let source = export(settings, &at, &identity, &file).await?;
+            let source = export(settings, &at, &keys, &file).await?;
             screen.say(format!("{}: {source}", file.display()))
         }
     }
 }
 
 /// The file gets its name only when it is complete and on disk.
-async fn export(
-    mut settings: Settings,
-    at: &str,
-    identities: &[PathBuf],
-    path: &Path,
-) -> Result<String, Failure> {
+async fn export(mut settings: Settings, at: &str, keys: &KeyArgs, path: &Path) -> Result<String, Failure> {
     let target =
         point::parse(at, Timestamp::now()).map_err(|why| Failure::refused(format!("--at {at:?} {why}")))?;
     if path.exists() {
         return Err(Failure::refused(format!("{} exists. Choose another name", path.display())));
     }
-    let mut keys = Vec::new();
-    for path in identities {
-        let read = if path.as_os_str() == "-" {
-            progress::show("reading the keys from standard input");
-            io::stdin().read_to_end(&mut keys)
-        } else {
-            File::open(path).and_then(|mut file| file.read_to_end(&mut keys))
-        };
-        read.map_err(Failure::file(path))?;
-        keys.push(b'\n');
-    }
-    let names: Vec<_> = identities.iter().map(|path| path.to_string_lossy()).collect();
-    settings.set("AGE_IDENTITIES", names.join(", "));
-    settings.set("AGE_IDENTITIES_TEXT", &*String::from_utf8_lossy(&keys));
+    keys::add(&mut settings, keys)?;
     let scratch = Scratch::beside(path)?;
     let part = scratch.file()?;
     progress::show("reading the backup");

@@ -1,9 +1,11 @@
-//! `kubectl etcd snapshot`: saves a snapshot to a local file, or verifies one. The file gets its name only when it is
+//! `kubectl etcd snapshot`: saves a snapshot to a local file. The file gets its name only when it is
 //! complete, verified and synced to disk.
+
+mod status;
 
 use std::{
     fs::File,
-    io::{Read as _, Seek as _, Write as _},
+    io::{Seek as _, Write as _},
     path::Path,
     time::Duration,
 };
@@ -25,7 +27,7 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     match (arguments.action, arguments.file) {
-        (Some(SnapshotAction::Status { file }), _) => status(&file, screen),
+        (Some(SnapshotAction::Status { file, keys }), _) => status::run(&file, &keys, screen).await,
         (Some(SnapshotAction::Save { file, arg }), _) => {
             let summary = save(session, &arg, &file).await?;
             screen.say(format!("{}: {summary}", file.display()))
@@ -35,26 +37,6 @@ pub(super) async fn run(
         (None, None) => {
             Err(Failure::refused("missing subcommand. Use snapshot save FILE or snapshot status FILE"))
         }
-    }
-}
-
-fn status(path: &Path, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let mut file = File::open(path).map_err(Failure::file(path))?;
-    let (mut checksum, mut buffer) = (Checksum::default(), vec![0; 1 << 20]);
-    loop {
-        match file.read(&mut buffer).map_err(Failure::file(path))? {
-            0 => break,
-            n => checksum.update(&buffer[..n]),
-        }
-    }
-    let path = path.display();
-    match checksum.verify() {
-        Some(database) => screen
-            .println(format!("{path}: a complete snapshot of {}. The checksum is valid", size(database))),
-        None => Err(Failure::refused(format!(
-            "{path} is not a complete snapshot: its checksum is wrong or missing. Do not restore it. A database file that was \
-             copied from a volume has no checksum, and a snapshot of one prefix cannot be checked here"
-        ))),
     }
 }
 
@@ -133,32 +115,4 @@ async fn receive(stream: &mut Snapshot, file: &mut File, path: &Path) -> Result<
             "the snapshot was corrupted in transit: its checksum is wrong. Nothing was saved. Try again",
         )
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use sha2::{Digest as _, Sha256};
-
-    use super::*;
-
-    fn with_hash(database: &[u8]) -> Vec<u8> {
-        [database, Sha256::digest(database).as_slice()].concat()
-    }
-
-    #[test]
-    fn a_file_that_is_no_snapshot_fails_the_command_and_says_so() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("db");
-        let mut out = Vec::new();
-        std::fs::write(&path, with_hash(&[7; 20_480])).unwrap();
-        status(&path, &mut Screen::plain(&mut out)).unwrap();
-        assert!(
-            String::from_utf8(out)
-                .unwrap()
-                .ends_with("a complete snapshot of 20 kB. The checksum is valid\n")
-        );
-        std::fs::write(&path, [7; 20_480]).unwrap();
-        let error = status(&path, &mut Screen::plain(&mut Vec::new())).unwrap_err();
-        assert!(error.to_string().contains("not a complete snapshot"), "{error}");
-    }
 }

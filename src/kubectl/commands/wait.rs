@@ -135,6 +135,11 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
     let progressing = conditions::find(&status.conditions, conditions::PROGRESSING);
     let gives_up = !grows && progressing.is_some_and(|c| restores.contains(&c.reason.as_str()));
     let problem = |kind| find(kind, "True").filter(|_| !gives_up);
+    // These reasons are Stalled only if no further attempt can restore the backup.
+    let own = if gives_up { Reason::RestoreHeldBack } else { Reason::RestoreFailed };
+    if let Some(failed) = find(conditions::STALLED, "True").filter(|c| c.reason == own.as_str()) {
+        return Some(Step::Blocked(format!("{}: {}", failed.reason, failed.message), Duration::ZERO));
+    }
     let may_be_cured = |reason: &str| CURED_IN_ETCD.iter().any(|it| it.as_str() == reason);
     let stalled =
         problem(conditions::STALLED).map(|c| (c, if may_be_cured(&c.reason) { PATIENCE } else { STALLED }));
@@ -212,6 +217,18 @@ mod tests {
     fn an_expired_request_ends_the_wait_at_once() {
         let expired = [("Progressing", "False", "RequestExpired"), ("Stalled", "True", "RequestExpired")];
         assert_eq!(step(&cluster(2, &expired), 3), Step::Blocked("RequestExpired: m".into(), Duration::ZERO));
+    }
+
+    #[test]
+    fn a_restore_that_has_failed_for_good_ends_the_wait_at_once() {
+        for (kind, status, reason) in
+            [("Degraded", "True", "RestoreFailed"), ("Progressing", "False", "RestoreHeldBack")]
+        {
+            let with =
+                |stalled| blocked(&cluster(2, &[(kind, status, reason), ("Stalled", stalled, reason)]));
+            assert_eq!(with("False"), Some(Step::Blocked(format!("{reason}: m"), PATIENCE)));
+            assert_eq!(with("True"), Some(Step::Blocked(format!("{reason}: m"), Duration::ZERO)));
+        }
     }
 
     #[test]

@@ -104,6 +104,97 @@ mod tests {
         assert!(String::from_utf8_lossy(&output.stdout).contains("It has dev/, prod/. "), "{output:?}");
     }
 
+    const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
+
+    /// Runs the script in a copy of the fixtures, and then the plugin. Returns its exit code, and its output in one line.
+    fn after(script: &str, arguments: &str) -> (i32, String) {
+        let folder = tempfile::tempdir().unwrap();
+        let copy = format!(
+            "cp -r {FIXTURES}/backups-v1 locked; cp -r {FIXTURES}/backups-v1-users open; cp -r {FIXTURES}/age {FIXTURES}/stored/809b855/backups/* ."
+        );
+        let flip = "flip() { printf '\\1\\2' | dd of=$1 bs=1 seek=$(($(wc -c <$1) - $2)) conv=notrunc status=none; }";
+        let script = format!("{copy}; chmod -R u+w .; {flip}; {script}");
+        assert!(Command::new("sh").args(["-ec", &script]).current_dir(&folder).status().unwrap().success());
+        let mut plugin = Command::new(env!("CARGO_BIN_EXE_kubectl-etcd"));
+        let output = plugin.args(arguments.split(' ')).current_dir(&folder).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code().unwrap(), Vec::from_iter(text.split_whitespace()).join(" "))
+    }
+
+    #[test]
+    fn snapshot_status_gives_the_verdict_of_a_restore() {
+        let valid = "The checksum is valid";
+        for (script, file, code, words) in [
+            (":", "whole.db", 0, valid),
+            (":", "open/db-1.db.zst", 0, valid),
+            ("tar czf out whole.db", "out", 0, valid),
+            (":", "locked/db-1.db.zst.age -i age/old.txt", 0, valid),
+            (":", "locked/db-1.db.zst.age", 1, "cannot be checked without its private key"),
+            (
+                ":",
+                "locked/db-1.db.zst.age -i age/new.txt",
+                1,
+                "cannot be checked: it is encrypted for another key",
+            ),
+            (":", "prefix.db", 0, "a complete file of one prefix"),
+            ("flip prefix.db 9", "prefix.db", 1, "it was damaged"),
+            ("flip whole.db 99", "whole.db", 1, "does not match the hash"),
+            ("head -c 9000 whole.db >out", "out", 1, "it was cut short"),
+            ("head -c 300 open/db-1.db.zst >out", "out", 1, "it was cut short"),
+            ("echo '<Error/>' >out", "out", 1, "it is a web page"),
+            ("head -c -32 whole.db >out", "out", 1, "allowMissingHash"),
+            ("(cat whole.db; head -c 40M /dev/zero) | gzip -1 >out", "out", 1, "unpacks to far more"),
+        ] {
+            let (ended, text) = after(script, &format!("snapshot status {file}"));
+            assert!(ended == code && text.contains(words), "{script}; {file}: {ended}, {text}");
+        }
+    }
+
+    #[test]
+    fn backup_verify_names_each_file_that_is_missing_or_damaged() {
+        for (script, folder, code, words) in [
+            (":", "open", 0, "Read 1 snapshot and 6 segments Result nothing is missing or damaged"),
+            ("cp prefix.db open", "open", 0, "Read 2 snapshots"),
+            (":", "locked -i age/old.txt", 0, "Result nothing is missing or damaged"),
+            (":", "locked -o json", 0, r#""notChecked": [ "the content of"#),
+            (":", "locked -i age/new.txt", 1, "encrypted for another key"),
+            ("mkdir none", "none", 1, "has no snapshots"),
+            ("rm open/db-1.db.zst", "open", 1, "db-1.db.zst is missing"),
+            ("rm open/catalog/*", "open", 1, "no snapshot precedes them"),
+            ("echo x >open/catalog/db-1.db.zst.json", "open", 1, "db-1.db.zst.json is damaged"),
+            ("flip open/db-1.db.zst 99", "open", 1, "db-1.db.zst cannot be restored"),
+            (
+                "flip locked/db-1.db.zst.age 99",
+                "locked -i age/old.txt",
+                1,
+                "db-1.db.zst.age cannot be restored",
+            ),
+            ("rm open/segments/*/*2", "open", 1, "02 cannot be restored: it is missing"),
+            ("rm open/segments/*/*3", "open", 1, "03 cannot be restored: it is missing"),
+            (
+                "flip locked/segments/*/*3 40",
+                "locked",
+                1,
+                "03 cannot be restored: it does not match the hash",
+            ),
+            (
+                "truncate -s 3G open/segments/*/*4",
+                "open",
+                1,
+                "04 cannot be restored: it is far larger than its header",
+            ),
+        ] {
+            let (ended, text) = after(script, &format!("backup verify {folder}"));
+            assert!(ended == code && text.contains(words), "{script}; {folder}: {ended}, {text}");
+        }
+    }
+
+    #[test]
+    fn the_list_of_a_folder_names_a_window_that_has_lost_its_snapshot() {
+        let (_, text) = after("rm open/db-1.db.zst", "backup list open");
+        assert!(text.contains("revisions 1 to 3") && text.contains("no snapshot precedes them"), "{text}");
+    }
+
     #[test]
     fn a_dry_run_refuses_a_continuous_backup_to_a_pvc() {
         let output =

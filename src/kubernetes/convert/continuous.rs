@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_operator_api::{self as api, ContinuousStatus, EtcdSnapshot, RestorableWindow};
 use etcd_operator_core::kinds::{
     continuous::{ContinuousRecord, RecorderReport},
+    file_check::Listing,
     windows::{Base, Point, Span},
 };
 
@@ -31,13 +32,17 @@ pub(crate) fn report(report: api::RecorderReport) -> RecorderReport {
         behind: report.behind,
         auth_revision: report.auth_revision,
         problem: report.problem,
+        listing: report.listing.map(|it| Listing { at: from_api(&it.at), files: it.files, from: it.from }),
     }
 }
 
 /// None unless the snapshot is stored, and good.
 pub(crate) fn base(snapshot: &EtcdSnapshot) -> Option<Base> {
     let status = snapshot.status.as_ref()?;
-    let artifact = status.artifact.as_ref().filter(|artifact| !artifact.corrupt_alarm)?;
+    let artifact = status
+        .artifact
+        .as_ref()
+        .filter(|artifact| !artifact.corrupt_alarm && artifact.missing_since.is_none())?;
     // The status has whole seconds, and the window must not begin before the snapshot.
     let time = from_api(status.completed_at.as_ref()?) + Duration::from_secs(1);
     let point = Point { revision: artifact.revision?, time };

@@ -4,7 +4,7 @@ use etcd_operator_api::names;
 pub use etcd_operator_api::pods::is_ready;
 use etcd_operator_core::{
     scheduler::NO_SUCH_NODE,
-    termination_message::{Cause, cause, system_error},
+    termination_message::{Cause, UNRESTORABLE, cause, system_error},
     view::PodFailure,
 };
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
@@ -90,9 +90,9 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         return Some(not_started(summary(terminated.message.as_deref())));
     }
     if restores {
-        return Some(PodFailure::Restore(
-            terminated.message.clone().unwrap_or_else(|| "see its log".to_owned()),
-        ));
+        let why = terminated.message.clone().unwrap_or_else(|| "see its log".to_owned());
+        let is_final = terminated.exit_code == i32::from(UNRESTORABLE);
+        return Some(if is_final { PodFailure::Unrestorable(why) } else { PodFailure::Restore(why) });
     }
     Some(PodFailure::CrashLooping(termination_message(terminated.message.as_deref())))
 }
@@ -282,6 +282,17 @@ mod tests {
         let pod = Pod { status: Some(Default::default()), ..Pod::default() };
         let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
         assert_eq!(found, Some(PodFailure::CannotStart("exec format error".into())));
+    }
+
+    #[test]
+    fn the_exit_code_of_a_restore_says_whether_another_attempt_can_succeed() {
+        let pod = Pod { status: Some(Default::default()), ..Pod::default() };
+        let found = [1, UNRESTORABLE].map(|code| {
+            let container = serde_json::json!({"name": names::RESTORE_CONTAINER,
+                "state": {"terminated": {"exitCode": code, "message": "why"}}});
+            trouble(&pod, Some(&serde_json::from_value(container).unwrap())).unwrap()
+        });
+        assert_eq!(found, [PodFailure::Restore("why".into()), PodFailure::Unrestorable("why".into())]);
     }
 
     #[test]

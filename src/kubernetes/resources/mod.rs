@@ -56,6 +56,7 @@ pub(crate) use agent::{
     inherited::would_repel_members,
     is_restore,
     recorder::{is_as_good, recorder_pod},
+    retention::checking_pod,
     sizing::sized_as_member,
     with_helper_settings,
 };

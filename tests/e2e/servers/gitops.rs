@@ -99,11 +99,11 @@ fn a_cluster_is_current_only_when_it_matches_its_spec() {
 
 #[test]
 fn a_failing_restore_fails_a_release_only_if_no_attempt_can_succeed() {
-    for (words, reason) in [
-        ("Degraded=True/RestoreFailed", etcd_operator_api::Reason::RestoreFailed),
-        ("Progressing=False/RestoreHeldBack", etcd_operator_api::Reason::RestoreHeldBack),
+    for (words, reason, retried) in [
+        ("Degraded=True/RestoreFailed", etcd_operator_api::Reason::RestoreFailed, "InProgress Degraded"),
+        ("Progressing=False/RestoreHeldBack", etcd_operator_api::Reason::RestoreHeldBack, IN_PROGRESS),
     ] {
-        assert_cluster(cluster(words), true, IN_PROGRESS);
+        assert_cluster(cluster(words), true, retried);
         let mut status = cluster(words);
         readiness::of_cluster(&mut status, true, Some(reason), true, GENERATION, &NOW);
         assert_judged("EtcdCluster", json!(status), FAILED);

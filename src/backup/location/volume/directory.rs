@@ -10,7 +10,7 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
 };
 
-use super::{File, failure, publish, sync, sync_directory};
+use super::{File, failure, publish, read_failure, sync, sync_directory};
 use crate::{
     failure::Failure,
     location::{Folder, Listed, Location, number},
@@ -38,7 +38,7 @@ impl Folder for Directory {
 
     async fn list(&self, below: &str) -> Result<Vec<Listed>, Failure> {
         let (folder, mut listed) = (self.0.join(below), Vec::new());
-        let failed = |error| failure("list", &folder, &error);
+        let failed = |error| read_failure("list", &folder, &error);
         let files = match std::fs::read_dir(&folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(listed),
             files => files.map_err(failed)?,
@@ -74,7 +74,7 @@ impl Folder for Directory {
         match read.await {
             Ok(_) => Ok(Some(content.into())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failure("read", &path, &error)),
+            Err(error) => Err(read_failure("read", &path, &error)),
         }
     }
 

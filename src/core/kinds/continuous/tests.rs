@@ -170,3 +170,17 @@ fn an_old_recorder_gives_way_if_there_is_no_room_for_two() {
     );
     assert_eq!(["exceeded quota: pods", "timeout"].map(|why| gives_way(&pods[..1], why)), [Some(0), None]);
 }
+
+#[test]
+fn a_window_ends_at_once_where_a_segment_is_gone() {
+    let cut = view(&[span(90, 500), span(510, 1_010)], &[100], 1);
+    let (old, new) = (cut.record.clone().unwrap(), cut.status(at(1_011)));
+    assert_eq!(new.windows, [span(100, 500)]);
+    assert!(new.describe_cut(&old).unwrap().ends_with("at revision 500 instead of 1000"));
+    assert_eq!(
+        (reason(&cut, 1_011), cut.needs_snapshot(at(1_011))),
+        (Some(Reason::BackupGap), Some(FOR_GAPS))
+    );
+    let expired = view(&[span(600, 1_010)], &[600], 1);
+    assert_eq!(expired.status(at(1_011)).describe_cut(&old), None);
+}

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::kinds::file_check::{self, CheckStep, Listing};
 
 const HOUR: u64 = 3_600_000;
 
@@ -28,6 +29,7 @@ fn taken(hour: u64, state: SnapshotState) -> ScheduledSnapshot {
         extra: false,
         verified: false,
         deletion_failed: None,
+        file: Default::default(),
         state,
     }
 }
@@ -53,6 +55,7 @@ fn view(promised: u64, snapshots: Vec<ScheduledSnapshot>) -> ScheduleView {
         lookup: None,
         needs_extra: None,
         records: false,
+        recorded_from: None,
         continuous: None,
         verification: VerificationView::default(),
     }
@@ -583,4 +586,63 @@ fn files_that_cannot_be_deleted_hold_up_no_other_and_take_turns_after_each_snaps
         schedule.promised = Some(Time((hour + 2) * HOUR));
     }
     assert_eq!(attempts.join(" "), "s1 s2 s3 s2 s4 s1 s5 s2");
+}
+
+#[test]
+fn a_lost_newest_file_is_reported_and_replaced_and_pushes_no_older_one_out() {
+    let mut schedule = ScheduleView { keep_last: Some(2), ..view(10, stored_at([7, 8, 9])) };
+    schedule.snapshots[2].file.missing = true;
+    assert_eq!(next(&schedule, past(9), &hourly), ScheduleDecision::TakeExtra);
+    let saving = taken(9, SnapshotState::Running(None));
+    schedule.snapshots.push(ScheduledSnapshot {
+        name: "new".into(),
+        extra: true,
+        on_volume: false,
+        ..saving
+    });
+    assert_eq!(report(&schedule, past(9)).1, Reason::BackupFileMissing);
+    schedule.snapshots[3].state = SnapshotState::Stored;
+    assert_eq!(report(&schedule, past(9)).1, Reason::ScheduleActive);
+}
+
+#[test]
+fn a_listing_counts_only_for_files_that_it_could_have_seen() {
+    let mut schedule = ScheduleView { records: true, ..view(10, stored_at([9])) };
+    let (completed, listed_as) = (Some(Time(9 * HOUR)), Some("s9.db".to_owned()));
+    schedule.snapshots[0].file = StoredFile { bytes: Some(7), completed, listed_as, ..Default::default() };
+    let step = |schedule: &ScheduleView, listing| file_check::next(schedule, Some(&listing), None, past(20));
+    let empty = || Listing { at: past(9), ..Default::default() };
+    let with = |size| Listing { files: [("s9.db".to_owned(), size)].into(), ..empty() };
+    let missing = Some(CheckStep::Missing("s9".into()));
+    assert_eq!([empty(), with(6), with(7)].map(|it| step(&schedule, it)), [missing.clone(), missing, None]);
+    assert_eq!(step(&schedule, Listing { at: Time(9 * HOUR), ..empty() }), None);
+    assert_eq!(step(&schedule, Listing { from: "t".into(), ..empty() }), None);
+    let removal = Some(FilePod { snapshot: Some("s9".into()), begun: past(9), state: FilePodState::Running });
+    assert_eq!(step(&ScheduleView { removal, ..schedule.clone() }, empty()), None);
+    schedule.snapshots[0].file.missing = true;
+    assert_eq!(
+        [empty(), with(7)].map(|it| step(&schedule, it)),
+        [None, Some(CheckStep::Returned("s9".into()))]
+    );
+}
+
+#[test]
+fn without_a_recorder_a_pod_looks_for_the_newest_file_each_hour() {
+    let mut schedule = view(30, stored_at([8, 9]));
+    let step = |schedule: &ScheduleView, state: Option<FilePodState>, hour| {
+        let pod = state.map(|state| FilePod { snapshot: Some("s9".into()), begun: past(10), state });
+        file_check::next(schedule, None, pod.as_ref(), past(hour))
+    };
+    assert_eq!([9, 10].map(|hour| step(&schedule, None, hour)), [None, Some(CheckStep::Begin("s9".into()))]);
+    assert_eq!(step(&ScheduleView { suspended: true, ..schedule.clone() }, None, 10), None);
+    for (state, expected) in [
+        (FilePodState::Done, Some(CheckStep::Found("s9".into()))),
+        (FilePodState::Refused("is missing".into()), Some(CheckStep::Missing("s9".into()))),
+        (FilePodState::Failed("timed out".into()), None),
+    ] {
+        assert_eq!(step(&schedule, Some(state), 10), expected);
+    }
+    schedule.snapshots[1].file.checked = Some(past(10));
+    assert_eq!(step(&schedule, Some(FilePodState::Done), 10), Some(CheckStep::DeletePod));
+    assert_eq!(file_check::due(&schedule, past(10)), Some(past(11)));
 }

@@ -86,3 +86,19 @@ fn restored_data_gets_the_derived_quota_only_if_it_is_known_to_fit() {
         assert_eq!(next(true, Some(pod), NOW), MemberDecision::Act(MemberAction::RecordRestore { quota }));
     }
 }
+
+#[test]
+fn only_a_restore_that_no_attempt_can_complete_is_reported_as_lasting() {
+    use etcd_operator_core::{reason::Reason, view::Presence};
+
+    let reported = |trouble| {
+        let mut seed = crate::fixtures::newcomer(0);
+        let pod = PodView { restore: Some(Restore::Waiting), trouble: Some(trouble), ..idle_pod(0) };
+        (seed.pod, seed.member.restores) = (Presence::Present(pod), true);
+        let report = crate::fixtures::report(&crate::fixtures::unformed(vec![seed]));
+        (report.degraded.reason, report.lasting)
+    };
+    let failed = Reason::RestoreFailed;
+    assert_eq!(reported(PodFailure::Restore("the store does not answer".into())), (failed, None));
+    assert_eq!(reported(PodFailure::Unrestorable("it was cut short".into())), (failed, Some(failed)));
+}

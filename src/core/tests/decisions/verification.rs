@@ -37,6 +37,7 @@ fn taken(day: u64, state: SnapshotState) -> ScheduledSnapshot {
         extra: false,
         verified: false,
         deletion_failed: None,
+        file: Default::default(),
         state,
     }
 }
@@ -59,6 +60,7 @@ fn daily(days: &[u64]) -> ScheduleView {
         lookup: None,
         needs_extra: None,
         records: false,
+        recorded_from: None,
         continuous: None,
         verification: VerificationView { interval: Some(Duration::ZERO), ..VerificationView::default() },
     }
@@ -128,6 +130,31 @@ fn none_begins_within_the_interval_or_while_the_schedule_rests() {
         reason(&ScheduleView { cluster: ClusterState::Paused, ..daily(&[1]) }, at(1, 1)),
         Reason::Paused
     );
+}
+
+#[test]
+fn the_first_snapshot_of_a_new_window_is_tested_within_the_interval() {
+    type Change = fn(&mut ScheduleView);
+    let changes: [(&str, Change); 5] = [
+        ("a restore or a recovery", |s| s.snapshots[0].former = true),
+        ("an upgrade", |s| s.snapshots[1].file.etcd_version = Some("3.7.3".into())),
+        ("another destination", |s| s.snapshots[1].location = "other".into()),
+        ("the tested file is gone", |s| s.snapshots[0].file.missing = true),
+        ("a gap", |s| {
+            (s.recorded_from, s.snapshots[1].file.revision, s.snapshots[1].extra) =
+                (Some(50), Some(50), true);
+        }),
+    ];
+    for (cause, change) in changes {
+        let mut s = daily(&[1, 2]);
+        (s.verification.interval, s.verification.passed) =
+            (Some(Duration::from_millis(7 * DAY)), Some(ended(1)));
+        assert_eq!(reason(&s, at(2, 1)), Reason::ScheduleActive);
+        change(&mut s);
+        assert_eq!(decide(&s, at(2, 1)), begin(2), "{cause}");
+        s.verification.passed = Some(ended(2));
+        assert_eq!(reason(&s, at(2, 6)), Reason::ScheduleActive, "{cause}");
+    }
 }
 
 #[test]

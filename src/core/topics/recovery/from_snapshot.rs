@@ -4,7 +4,7 @@
 use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait},
     reason::Reason,
-    situation::{MemberFacts, MemberSituation},
+    situation::{ClusterSituation, MemberFacts, MemberSituation},
     time::{
         Time,
         timeouts::{HELPER_SLOW, HELPER_START},
@@ -33,7 +33,10 @@ pub(crate) fn fill(s: &MemberSituation) -> Option<MemberDecision> {
 /// Whether a Pod that does not run is to be recreated from the current spec. After a first failed attempt the Pod stays for
 /// a second, or the status might never show the cause.
 fn needs_recreation(pod: &PodView, now: Time) -> bool {
-    let failed = matches!(pod.trouble, Some(PodFailure::Restore(_) | PodFailure::OutOfMemory));
+    let failed = matches!(
+        pod.trouble,
+        Some(PodFailure::Restore(_) | PodFailure::Unrestorable(_) | PodFailure::OutOfMemory)
+    );
     now >= pod.created + HELPER_START && (!failed || pod.restarts > 0)
 }
 
@@ -55,6 +58,19 @@ pub(crate) fn stalled(m: &MemberFacts, now: Time) -> Option<String> {
             HELPER_START.as_secs() / 60
         )
     })
+}
+
+/// The reason under which the status reports a restore that no further attempt can complete. None if there is no such restore.
+pub(crate) fn lasting_failure(s: &ClusterSituation) -> Option<Reason> {
+    let has_failed = |m: &MemberFacts| {
+        m.pod
+            .present()
+            .is_some_and(|pod| !pod.deleting && matches!(pod.trouble, Some(PodFailure::Unrestorable(_))))
+    };
+    if s.staged.as_deref().is_some_and(has_failed) {
+        return Some(Reason::RestoreHeldBack);
+    }
+    s.members.iter().any(has_failed).then_some(Reason::RestoreFailed)
 }
 
 /// Whether the restore is running without errors right now.

@@ -10,8 +10,21 @@ use k8s_openapi::api::core::v1::LocalObjectReference;
 
 use crate::{
     args::backup::{FolderArgs, ScheduleArgs, StoreArgs},
+    connect::is_cluster_kind,
     failure::Failure,
 };
+
+/// Whether the argument names a folder. A directory that exists wins over a cluster of its name.
+pub(super) fn is_folder(text: &str) -> bool {
+    let is_name =
+        |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    let name = text.split_once('/').filter(|(kind, _)| is_cluster_kind(kind)).map_or(text, |(_, name)| name);
+    Path::new(text).is_dir() || !name.splitn(2, '/').all(is_name)
+}
+
+pub(super) fn has_options(FolderArgs { of, store, store_ca }: &FolderArgs) -> bool {
+    of.is_some() || store.endpoint.is_some() || store.region.is_some() || store_ca.is_some()
+}
 
 /// The first segment of a path, and the rest if there is any.
 fn split(path: &str) -> (String, Option<String>) {
@@ -133,7 +146,7 @@ pub(super) fn settings(
     let location = location(folder, &or_variables(folder, store, variable), None)?;
     if location.pvc.is_some() {
         return Err(Failure::refused(
-            "a PVC cannot be read from here. Name the cluster instead, or copy the folder to this machine",
+            "a PVC cannot be read from here. Copy the folder to this machine, or name the cluster in backup list",
         ));
     }
     location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));

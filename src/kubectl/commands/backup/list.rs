@@ -1,36 +1,26 @@
 //! `kubectl etcd backup list`: shows what can be restored, from a store's catalog or from a cluster's objects.
 
-use std::path::Path;
-
 use etcd_operator_api::RestorableWindow;
 use etcd_operator_backup::{Catalog, StoredSnapshot, show_time};
 use etcd_operator_core::{
     diagnosis::failing_backups,
-    kinds::windows::{Point, Span},
+    kinds::{
+        file_check::describe_loss,
+        windows::{Point, Span},
+    },
 };
 use etcd_operator_kubernetes::convert::time::from_api;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::{
-    args::backup::FolderArgs,
     backups::{Backups, Stored},
     commands::{EXIT_OK, Frame},
-    connect::{Kubernetes, is_cluster_kind},
+    connect::Kubernetes,
     doctor::OperatorState,
     failure::Failure,
     output::{Cell, Style, Text, table, units::size},
 };
-
-/// Whether the argument names a folder. A directory that exists wins over a cluster of its name.
-pub(super) fn is_folder(text: &str, FolderArgs { of, store, store_ca }: &FolderArgs) -> bool {
-    let has_options =
-        of.is_some() || store.endpoint.is_some() || store.region.is_some() || store_ca.is_some();
-    let is_name =
-        |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-    let name = text.split_once('/').filter(|(kind, _)| is_cluster_kind(kind)).map_or(text, |(_, name)| name);
-    has_options || Path::new(text).is_dir() || !name.splitn(2, '/').all(is_name)
-}
 
 pub(super) struct Listing {
     /// The folder, or the cluster.
@@ -62,7 +52,7 @@ impl Listing {
                 .into_iter()
                 .map(|(cluster, span)| Window { cluster: cluster.to_owned(), span, is_open: false })
                 .collect(),
-            problems: catalog.problems().into_iter().cloned().collect(),
+            problems: catalog.problems(),
             subfolders: catalog.subfolders.clone(),
             note: match &catalog.subfolders[..] {
                 [] => other.map(|other| format!("It has other files, such as {other}")).unwrap_or_default(),
@@ -112,9 +102,19 @@ impl Listing {
         } else {
             ""
         };
+        let (missing, stored): (Vec<_>, Vec<_>) = backups.stored().into_iter().partition(Stored::is_missing);
+        let missing = missing.last().map(|newest| {
+            match (describe_loss(&newest.object.name_any()), missing.len() - 1) {
+                (loss, 0) => loss,
+                (loss, older) => format!("{loss}. Older snapshots with the same fault: {older}"),
+            }
+        });
+        let failing = failing_backups(&backups.views()).map(|it| kubernetes.qualify(&it));
+        let missing =
+            missing.filter(|missing| failing.as_ref().is_none_or(|failing| !failing.contains(missing)));
         Ok(Self {
-            snapshots: backups.stored().into_iter().map(snapshot).collect(),
-            problems: failing_backups(&backups.views()).iter().map(|it| kubernetes.qualify(it)).collect(),
+            snapshots: stored.into_iter().map(snapshot).collect(),
+            problems: failing.into_iter().chain(missing).collect(),
             subfolders: Vec::new(),
             note: note.to_owned(),
             windows,
@@ -128,7 +128,13 @@ impl Listing {
             snapshots => {
                 let head =
                     ["SNAPSHOT", "CLUSTER", "TAKEN", "REVISION", "SIZE", "ETCD", "CLUSTER ID", "RECIPIENTS"];
-                let columns = if style.wide { head.len() } else { 6 };
+                let columns = if style.wide {
+                    head.len()
+                } else if style.is_narrower_than(100) {
+                    5
+                } else {
+                    6
+                };
                 table(&head[..columns], snapshots.iter().map(snapshot_row), style)
             }
         }];

@@ -147,7 +147,8 @@ fn of_recording(
     now: Time,
 ) -> Result<Choice, Failure> {
     let list = see_list(cluster);
-    let windows = backups::windows(schedule);
+    // The status of a suspended schedule may lack the last five minutes, so only the store can tell.
+    let windows = if schedule.spec.suspend { &[] } else { backups::windows(schedule) };
     let (wanted, moment) = in_windows(windows, target, cluster, now).ok_or_else(|| {
         let before = last_state_before(windows, stored, target)
             .map(|(time, flag)| format!(". The last state before it is from {}: {flag}", show_time(time)));

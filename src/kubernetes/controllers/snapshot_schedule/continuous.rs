@@ -2,7 +2,10 @@
 
 use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
 
-use etcd_operator_api::{EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, conditions, labels, names};
+use etcd_operator_api::{
+    EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, Reason, conditions, labels,
+    names,
+};
 use etcd_operator_core::{
     kinds::{
         continuous::{ContinuousView, RecorderPod, RecorderReport, RecorderStep, gives_way, recorder, step},
@@ -31,13 +34,19 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The least time between two signals of a recorder, so that no Pod can keep the operator busy.
 const SIGNALS: Duration = Duration::from_secs(1);
-/// Bytes of an answer. A recorder reports its last twenty spans.
-const LONGEST_ANSWER: u64 = 16 << 10;
+/// Bytes of an answer. A recorder reports its last twenty spans, and 1,000 snapshots.
+const LONGEST_ANSWER: u64 = 128 << 10;
 /// Bytes of a problem in the status.
 const LONGEST_MESSAGE: usize = 1_024;
 
 pub(super) fn is_recorder(pod: &Pod) -> bool {
     pod.annotations().contains_key(labels::RECORDS)
+}
+
+/// The time of a suspension is not the lag of the next recorder.
+fn was_suspended(status: &EtcdSnapshotScheduleStatus) -> bool {
+    conditions::find(&status.conditions, conditions::READY)
+        .is_some_and(|ready| ready.reason == Reason::ScheduleSuspended.as_str())
 }
 
 fn address(pod: &Pod) -> Option<IpAddr> {
@@ -140,6 +149,7 @@ impl ScheduleReconciler {
             record: schedule
                 .status
                 .as_ref()
+                .filter(|status| !was_suspended(status))
                 .and_then(|status| status.continuous.as_ref())
                 .map(continuous::record),
         })

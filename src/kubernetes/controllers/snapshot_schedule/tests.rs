@@ -488,3 +488,41 @@ async fn the_snapshots_of_an_earlier_cluster_of_the_name_do_not_stand_in_for_a_f
         assert_eq!((view.bases.len(), view.former), (1, former));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_whose_only_file_is_gone_says_so_and_takes_a_new_snapshot() {
+    let scene = Scene::new(json!({"schedule": "@yearly"}), json!({}), &[(1, "Complete")]).await;
+    scene.reconcile().await;
+    assert!(scene.schedule().status.clone().unwrap().last_success.is_some());
+    let path = "/api/v1/namespaces/ns/pods/check-nightly-1-nightly-";
+    assert_eq!(scene.api.get(path).unwrap()["spec"]["containers"][0]["command"][1], "check-snapshot");
+    scene.show::<Pod>(path, |pod| {
+        let end = json!({"exitCode": 1, "message": json!({"refused": "it is missing"}).to_string()});
+        pod["status"] = json!({"phase": "Running", "containerStatuses": [{"name": "snapshot-agent", "image": "",
+            "imageID": "", "ready": false, "restartCount": 0, "state": {"terminated": end}}]});
+    });
+    assert_eq!(scene.reconcile().await, Requeue::Now);
+    let lost = scene.api.get(&format!("{GROUP}/etcdsnapshots/nightly-1")).unwrap();
+    assert!(lost["status"]["artifact"]["missingSince"].is_string(), "{lost}");
+    assert_eq!(scene.reconcile().await, Requeue::Now);
+    assert_eq!((scene.snapshots().len(), scene.api.get(path)), (2, None));
+    let name = scene.snapshots().into_iter().find(|name| name != "nightly-1").unwrap();
+    scene.show::<EtcdSnapshot>(&format!("{GROUP}/etcdsnapshots/{name}"), |snapshot| {
+        snapshot["metadata"]["creationTimestamp"] = json!(Timestamp::now().to_string());
+    });
+    scene.reconcile().await;
+    assert_eq!(scene.ready().0, "BackupFileMissing");
+    assert_eq!(scene.schedule().status.clone().unwrap().last_success, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_schedule_keeps_its_windows() {
+    let then = "2026-01-01T00:00:00Z";
+    let window = json!({"clusterID": "00000000000000ab", "from": then, "to": then, "fromRevision": 1, "toRevision": 9});
+    let status = json!({"continuous": {"windows": [window], "lagSeconds": 1, "observedAt": then}});
+    let scene =
+        Scene::new(json!({"schedule": "@daily", "continuous": {}, "suspend": true}), status, &[]).await;
+    scene.reconcile().await;
+    assert_eq!(scene.ready().0, "ScheduleSuspended");
+    assert_eq!(json!(scene.schedule().status.clone().unwrap().continuous.unwrap().windows), json!([window]));
+}

@@ -1,7 +1,7 @@
 //! Tells the agent where backups are, and gives it the credentials and keys for them.
 
 use etcd_operator_api::{RestoreTarget, SnapshotLocation, names};
-use k8s_openapi::api::core::v1::{EnvVar, KeyToPath, LocalObjectReference};
+use k8s_openapi::api::core::v1::{EnvVar, KeyToPath};
 
 use super::ContainerInputs;
 use crate::resources::volumes;
@@ -17,32 +17,12 @@ impl ContainerInputs {
         for (name, value) in location.variables() {
             self.set(name, value);
         }
-        // The CRD allows exactly one of these.
-        if let Some(s3) = &location.s3
-            && let Some(secret) = self.secret_or_account(Some(&s3.credentials_secret_ref))
-        {
-            self.secret("AWS_ACCESS_KEY_ID", secret, "AWS_ACCESS_KEY_ID", false);
-            self.secret("AWS_SECRET_ACCESS_KEY", secret, "AWS_SECRET_ACCESS_KEY", false);
-            self.secret("AWS_SESSION_TOKEN", secret, "AWS_SESSION_TOKEN", true);
-            self.secret("S3_CA", secret, "ca.crt", true);
-        }
-        if let Some(azure) = &location.azure {
-            if let Some(secret) = self.secret_or_account(azure.credentials_secret_ref.as_ref()) {
-                self.secret("AZURE_STORAGE_KEY", secret, "AZURE_STORAGE_KEY", true);
-                self.secret("AZURE_STORAGE_SAS_TOKEN", secret, "AZURE_STORAGE_SAS_TOKEN", true);
-                self.secret("STORE_CA", secret, "ca.crt", true);
-            } else {
-                self.labels.insert("azure.workload.identity/use".to_owned(), "true".to_owned());
+        match location.credentials() {
+            Some((secret, all)) => {
+                all.iter().for_each(|it| self.secret(it.variable, secret, it.key, it.optional))
             }
-        }
-        if let Some(gcs) = &location.gcs {
-            if let Some(secret) = self.secret_or_account(gcs.credentials_secret_ref.as_ref()) {
-                self.secret("GOOGLE_SERVICE_ACCOUNT_KEY", secret, "credentials.json", false);
-                self.secret("STORAGE_EMULATOR_HOST", secret, "endpoint", true);
-                self.secret("STORE_CA", secret, "ca.crt", true);
-            } else {
-                self.set("GCS_WORKLOAD_IDENTITY", "true");
-            }
+            None if location.pvc.is_some() => {}
+            None => self.workload_identity(location),
         }
         if let Some(pvc) = &location.pvc {
             self.set("PVC_MOUNT_PATH", path);
@@ -74,11 +54,15 @@ impl ContainerInputs {
         self.mount(volume, CREDENTIALS, true);
     }
 
-    /// The name of the Secret. Without one, the Pod runs as the ServiceAccount, and the platform adds a token.
-    fn secret_or_account<'a>(&mut self, reference: Option<&'a LocalObjectReference>) -> Option<&'a str> {
-        let secret = reference.map(|secret| secret.name.as_str()).filter(|name| !name.is_empty());
-        self.account = secret.is_none().then(|| names::BACKUP_ACCOUNT.to_owned());
-        secret
+    /// Runs the Pod as the ServiceAccount, for which the platform adds a token.
+    fn workload_identity(&mut self, location: &SnapshotLocation) {
+        self.account = Some(names::BACKUP_ACCOUNT.to_owned());
+        if location.azure.is_some() {
+            self.labels.insert("azure.workload.identity/use".to_owned(), "true".to_owned());
+        }
+        if location.gcs.is_some() {
+            self.set("GCS_WORKLOAD_IDENTITY", "true");
+        }
     }
 
     /// Only for a Pod that reads a backup. The Secret is optional, so that the agent can say that it is missing.

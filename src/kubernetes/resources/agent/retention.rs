@@ -1,4 +1,4 @@
-//! Builds the Pods that delete a schedule's expired snapshot files.
+//! Builds the Pods that delete a schedule's expired snapshot files, or look for its newest file.
 
 use etcd_operator_api::{EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, SnapshotLocation, labels, names};
 use k8s_openapi::api::core::v1::Pod;
@@ -61,6 +61,28 @@ pub fn finding_pod(
     let name = names::finding_pod(sought.name, sought.uid);
     let mut pod = agent_pod(&owner, name, inputs, "find-snapshot", cluster, image);
     pod.annotations_mut().insert(labels::FINDS.to_owned(), sought.name.to_owned());
+    Ok(with_helper_spec(pod, cluster, Precedence::Spec))
+}
+
+/// The Pod of the hourly check. It refuses for good only if the file of `newest` is missing or replaced.
+///
+/// # Errors
+/// See [`deletion_pod`].
+pub(crate) fn checking_pod(
+    schedule: &EtcdSnapshotSchedule,
+    newest: &EtcdSnapshot,
+    cluster: &EtcdCluster,
+    image: &str,
+) -> Result<Pod, BuildError> {
+    let (owner, sought) = (Owner::of(schedule)?, Owner::of(newest)?);
+    let mut inputs = ContainerInputs::default();
+    inputs.snapshot(&with_current_access(newest, schedule), sought.uid, true);
+    expect_newest(&mut inputs, newest);
+    // A file that was copied to its place has lost the UID, and can be restored all the same.
+    inputs.env.retain(|variable| variable.name != "SNAPSHOT_NEWEST_UID");
+    let name = names::checking_pod(sought.name, sought.uid);
+    let mut pod = agent_pod(&owner, name, inputs, "check-snapshot", cluster, image);
+    pod.annotations_mut().insert(labels::CHECKS.to_owned(), sought.name.to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
 

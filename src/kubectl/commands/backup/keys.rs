@@ -1,0 +1,32 @@
+//! Reads the private keys that `--identity` names.
+
+use std::{
+    fs::File,
+    io::{self, Read as _},
+};
+
+use etcd_operator_backup::Settings;
+
+use crate::{args::backup::KeyArgs, failure::Failure, output::progress};
+
+/// Gives the keys to whatever reads backups with these settings.
+pub(in crate::commands) fn add(
+    settings: &mut Settings,
+    KeyArgs { identity }: &KeyArgs,
+) -> Result<(), Failure> {
+    let mut keys = Vec::new();
+    for path in identity {
+        let read = if path.as_os_str() == "-" {
+            progress::show("reading the keys from standard input");
+            io::stdin().read_to_end(&mut keys)
+        } else {
+            File::open(path).and_then(|mut file| file.read_to_end(&mut keys))
+        };
+        read.map_err(Failure::file(path))?;
+        keys.push(b'\n');
+    }
+    let names: Vec<_> = identity.iter().map(|path| path.to_string_lossy()).collect();
+    settings.set("AGE_IDENTITIES", names.join(", "));
+    settings.set("AGE_IDENTITIES_TEXT", &*String::from_utf8_lossy(&keys));
+    Ok(())
+}

@@ -1,0 +1,212 @@
+//! Verifies the stores that a cluster's schedules and EtcdSnapshots name, and compares them with what those objects say.
+
+use std::{collections::BTreeSet, fs};
+
+use etcd_operator_api::{RestorableWindow, SnapshotLocation};
+use etcd_operator_backup::{Audit, Catalog, Settings};
+use etcd_operator_core::kinds::windows::Span;
+use etcd_operator_kubernetes::{client::by_name, resources::location_key};
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+
+use super::{Report, keys, read};
+use crate::{
+    args::backup::{FolderArgs, VerifyArgs},
+    backups::{self, Backups, Stored},
+    connect::{Kubernetes, request},
+    failure::Failure,
+};
+
+pub(super) async fn verify(
+    kubernetes: &Kubernetes,
+    arguments: &VerifyArgs,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let (namespace, name, _) = kubernetes.cluster_or_name(arguments.folder.as_deref()).await?;
+    // Before the store, so that the objects name nothing that is newer than its listing.
+    let (backups, cluster) =
+        (Backups::read(kubernetes, &namespace, &name).await?, format!("{namespace}/{name}"));
+    let (volumes, stores): (Vec<_>, Vec<_>) =
+        locations(&backups).into_iter().partition(|it| it.pvc.is_some());
+    let claims = volumes.iter().filter_map(|location| location.pvc.as_ref());
+    report.not_checked.extend(claims.map(|pvc| {
+        format!(
+            "PVC {}, which only a Pod can read. Set verify in the schedule, or copy the folder to this machine and name that directory",
+            pvc.claim_name
+        )
+    }));
+    if stores.is_empty() {
+        return Err(Failure::refused(match report.not_checked.first() {
+            Some(volume) => format!("the backups of {cluster} are on {volume}"),
+            None => format!("{cluster} is no directory, and has no schedule and no complete EtcdSnapshot"),
+        }));
+    }
+    let mut common = Settings::from_env();
+    common.set("RESTORE_CLUSTER", &cluster);
+    keys::add(&mut common, &arguments.keys)?;
+    for location in stores {
+        let found = async {
+            let settings =
+                settings(kubernetes, &namespace, location, &arguments.options, common.clone()).await?;
+            read(&settings).await.map_err(|failure| Failure::refused(advise(&failure, location)))
+        };
+        match found.await {
+            Ok((catalog, mut found)) => {
+                found.problems.extend(compare(&backups, location, &catalog, &found));
+                report.add(&catalog, found);
+            }
+            Err(failure) => report.problems.push(kubernetes.qualify(&failure.to_string())),
+        }
+    }
+    match report.folders[..] {
+        // No store has answered, which says nothing about the backups.
+        [] => return Err(Failure::refused(report.problems.join(". "))),
+        _ if report.snapshots == 0 => report.problems.push(format!("no store has a snapshot of {cluster}")),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Each folder once. Schedules come first, because they have today's credentials.
+fn locations(backups: &Backups) -> Vec<&SnapshotLocation> {
+    let schedules = backups.schedules.iter().map(|schedule| &schedule.spec.destination);
+    let snapshots = backups.stored().into_iter().rev().map(|it| &it.object.spec.destination);
+    let mut seen = BTreeSet::new();
+    schedules.chain(snapshots).filter(|location| seen.insert(location_key(location))).collect()
+}
+
+/// Adds what a helper Pod would get for this location. The flags replace an address that works only within Kubernetes.
+async fn settings(
+    kubernetes: &Kubernetes,
+    namespace: &str,
+    location: &SnapshotLocation,
+    FolderArgs { store, store_ca, .. }: &FolderArgs,
+    mut settings: Settings,
+) -> Result<Settings, Failure> {
+    let mut location = location.clone();
+    if let Some(s3) = &mut location.s3 {
+        s3.force_path_style |= store.endpoint.as_ref().is_some_and(|own| !own.contains(".amazonaws.com"));
+        s3.endpoint = store.endpoint.clone().unwrap_or(s3.endpoint.clone());
+        s3.region = store.region.clone().or(s3.region.take());
+    }
+    if let Some(azure) = &mut location.azure {
+        azure.endpoint = store.endpoint.clone().or(azure.endpoint.take());
+    }
+    location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));
+    if let Some((name, credentials)) = location.credentials() {
+        let api = kubernetes.api::<Secret>(namespace);
+        let secret = request(format!("reading the store's Secret {name}"), by_name::get(&api, name))
+            .await
+            .map_err(|failure| {
+                Failure::refused(format!(
+                    "{failure}. With credentials of your own, name the folder instead of the cluster"
+                ))
+            })?;
+        let data = secret.data.unwrap_or_default();
+        for credential in credentials {
+            // An empty value hides the variable of this process, which is meant for other credentials.
+            let value = data.get(credential.key).map(|value| String::from_utf8_lossy(&value.0).into_owned());
+            settings.set(credential.variable, value.unwrap_or_default());
+        }
+    }
+    if let Some(file) = store_ca {
+        settings.set("S3_CA", "");
+        settings.set("STORE_CA", fs::read_to_string(file).map_err(Failure::file(file))?);
+    }
+    Ok(settings)
+}
+
+fn advise(failure: &Failure, location: &SnapshotLocation) -> String {
+    let identity = match location.credentials() {
+        Some(_) => "",
+        None => {
+            ". The store is used with workload identity, so this command needs credentials in its environment"
+        }
+    };
+    format!(
+        "the store cannot be read from here: {failure}{identity}. If only Pods reach the store, use kubectl port-forward, and give that address with --endpoint"
+    )
+}
+
+/// What the objects promise for this location, and the store does not have.
+fn compare(backups: &Backups, location: &SnapshotLocation, catalog: &Catalog, found: &Audit) -> Vec<String> {
+    let is_here = |other: &SnapshotLocation| location_key(other) == location_key(location);
+    let fault = |Stored { object, artifact, .. }: Stored<'_>| {
+        let (name, destination) = (object.name_any(), &object.spec.destination);
+        let file = destination.file_name(&name);
+        if !is_here(destination) || found.missing.contains(&file) {
+            return None;
+        }
+        let checksums = found.checksums.get(&file).zip(artifact.checksum.as_ref());
+        let fault = match catalog.snapshots.iter().find(|stored| stored.file == file) {
+            None => "is missing. If it has expired, delete the EtcdSnapshot",
+            Some(stored) if artifact.size_bytes.is_some_and(|size| size.unsigned_abs() != stored.bytes) => {
+                "has another size than it was stored with"
+            }
+            Some(_) if checksums.is_some_and(|(has, had)| has != had) => {
+                "has another checksum than it was stored with"
+            }
+            Some(_) => return None,
+        };
+        Some(format!("the file {file} of EtcdSnapshot {name} {fault}"))
+    };
+    let mut problems: Vec<String> = backups.stored().into_iter().filter_map(fault).collect();
+    let restorable = catalog.windows();
+    for schedule in backups.schedules.iter().filter(|schedule| is_here(&schedule.spec.destination)) {
+        let lost = backups::windows(schedule)
+            .iter()
+            .filter(|window| !restorable.iter().any(|(_, span)| covers(span, window)));
+        problems.extend(lost.map(|window| {
+            format!(
+                "schedule {} shows revisions {} to {} as restorable, but the store cannot restore all of them",
+                schedule.name_any(),
+                window.from_revision,
+                window.to_revision
+            )
+        }));
+    }
+    problems
+}
+
+fn covers(span: &Span, window: &RestorableWindow) -> bool {
+    window.cluster_id.parse().ok() == Some(span.cluster)
+        && span.from.revision <= window.from_revision
+        && span.to.revision >= window.to_revision
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn objects_that_promise_more_than_the_store_has_are_named() {
+        let mut settings = Settings::default();
+        settings.set(
+            "PVC_MOUNT_PATH",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/backups-v1-users"),
+        );
+        let (catalog, found) = read(&settings).await.unwrap();
+        let problems = |name: &str, artifact: Value, to: i64| {
+            let then = "2026-12-30T17:09:01Z";
+            let spec = json!({"clusterRef": {"name": "db"}, "destination": {"gcs": {"bucket": "b"}, "compression": "Zstd"}});
+            let window = json!({"clusterID": "cdf818194e3a8c32", "from": then, "to": then, "fromRevision": 1, "toRevision": to});
+            let backups: Backups = serde_json::from_value(json!({
+                "schedules": [{"metadata": {"name": "db"}, "spec": spec,
+                    "status": {"continuous": {"windows": [window], "lagSeconds": 0, "observedAt": then}}}],
+                "snapshots": [{"metadata": {"name": name}, "spec": spec,
+                    "status": {"phase": "Complete", "startedAt": then, "artifact": artifact}}],
+            }))
+            .unwrap();
+            let [location] = locations(&backups)[..] else { panic!("not one folder") };
+            compare(&backups, location, &catalog, &found).join("\n")
+        };
+        let whole = || json!({"uri": "", "sizeBytes": 694});
+        assert_eq!(problems("db-1", whole(), 3), "");
+        assert!(problems("db-2", whole(), 3).contains("EtcdSnapshot db-2 is missing"));
+        assert!(problems("db-1", json!({"uri": "", "sizeBytes": 9}), 3).contains("another size"));
+        assert!(problems("db-1", json!({"uri": "", "checksum": "sha256:0"}), 3).contains("another checksum"));
+        assert!(problems("db-1", whole(), 4).contains("revisions 1 to 4"));
+    }
+}
