@@ -146,6 +146,11 @@ fn issuer_problem(issuer: &Certificate, trusted: bool, below: &[&Certificate]) -
 }
 
 impl<'a> Chain<'a> {
+    /// All certificates but the first.
+    pub(crate) fn issuers(&self) -> impl Iterator<Item = &Certificate> {
+        self.0.iter().skip(1).copied()
+    }
+
     pub(crate) fn root(&self) -> Option<&'a Certificate> {
         self.0.last().copied()
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InvalidMessage, OtherError, RootCertStore,
     SignatureAlgorithm, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     client::{ResolvesClientCert, WebPkiServerVerifier},
@@ -19,12 +19,13 @@ use crate::{
     certificate::{Certificate, Purpose},
     chain::{chains, usable_chains},
     packed::PackedFile,
-    pem_blocks::blocks,
+    pem_blocks::{LABEL, blocks, check_encoding},
     private_key::{KeyPair, PrivateKey},
     public_key::{Algorithm, Curve, Hash, PublicKey},
+    secret::CA_CRT,
     shared::SharedBytes,
     verdicts::Check,
-    verify::{parse_ca_bundle, parse_presented},
+    verify::{check_pair_encoding, parse_ca_bundle, parse_presented},
 };
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
@@ -77,18 +78,16 @@ fn config(
     if roots.is_empty() {
         parse_ca_bundle(Some(ca))?;
     }
+    let hidden = check_encoding(CA_CRT, ca, LABEL).err().map(String::into_boxed_str);
     let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { roots, webpki }));
+        .with_custom_certificate_verifier(Arc::new(Verifier { roots, hidden, webpki }));
     let Some((certificate, key)) = identity else { return Ok(builder.with_no_client_auth()) };
-    let (leaf, rest) = parse_presented(Some(certificate))?;
-    if !(Check::Paired { certificate: &leaf.der, key }).holds(|| pair(&leaf, key).is_ok()) {
-        pair(&leaf, key)?;
-    }
-    let chain = [leaf].into_iter().chain(rest).map(|one| SharedBytes::new(&one.der)).collect();
-    Ok(builder.with_client_cert_resolver(Arc::new(Identity { chain, key: PackedFile::new(key) })))
+    let identity = Identity::new(certificate, key)
+        .map_err(|why| check_pair_encoding(certificate, key).err().map_or(why, |causes| causes.join("; ")))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(identity)))
 }
 
 fn pair(leaf: &Certificate, key: &[u8]) -> Result<KeyPair, String> {
@@ -102,7 +101,11 @@ pub struct Untrusted(String);
 impl Untrusted {
     /// The refusal inside an error of rustls, whose own message prints it as a data structure.
     pub fn of(error: &Error) -> Option<&Self> {
+        static TOO_LARGE: LazyLock<Untrusted> = LazyLock::new(|| {
+            Untrusted("its certificate chain or its list of trusted CAs is larger than 64 KiB".to_owned())
+        });
         match error {
+            Error::InvalidMessage(InvalidMessage::HandshakePayloadTooLarge) => Some(&TOO_LARGE),
             Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref(),
             _ => None,
         }
@@ -124,6 +127,8 @@ fn untrusted(why: String) -> Error {
 struct Verifier {
     /// DER. A parsed certificate takes three times the memory, and parsing is a small part of a handshake.
     roots: Box<[SharedBytes]>,
+    /// Why a CA of the file is missing from `roots`.
+    hidden: Option<Box<str>>,
     /// A certificate that webpki accepts needs no further check.
     webpki: Option<Arc<WebPkiServerVerifier>>,
 }
@@ -136,8 +141,11 @@ impl Verifier {
         let roots: Vec<_> = self.roots.iter().filter_map(|der| Certificate::parse(der).ok()).collect();
         let roots: Vec<_> = roots.iter().collect();
         let serving = Purpose { server: true, client: false };
-        let found = chains(&leaf, &rest, &roots)?;
-        usable_chains(found, |chain| chain.problem(serving).or_else(|| chain.problem_at(now)))?;
+        chains(&leaf, &rest, &roots)
+            .and_then(|found| {
+                usable_chains(found, |chain| chain.problem(serving).or_else(|| chain.problem_at(now)))
+            })
+            .map_err(|why| self.hidden.iter().fold(why, |why, hidden| format!("{why}. {hidden}")))?;
         if leaf.covers(host) { Ok(()) } else { Err(format!("the certificate is not valid for {host}")) }
     }
 }
@@ -217,6 +225,17 @@ impl fmt::Debug for Verifier {
 struct Identity {
     chain: Box<[SharedBytes]>,
     key: PackedFile,
+}
+
+impl Identity {
+    fn new(certificate: &[u8], key: &[u8]) -> Result<Self, String> {
+        let (leaf, rest) = parse_presented(Some(certificate))?;
+        if !(Check::Paired { certificate: &leaf.der, key }).holds(|| pair(&leaf, key).is_ok()) {
+            pair(&leaf, key)?;
+        }
+        let chain = [leaf].into_iter().chain(rest).map(|one| SharedBytes::new(&one.der)).collect();
+        Ok(Self { chain, key: PackedFile::new(key) })
+    }
 }
 
 impl ResolvesClientCert for Identity {

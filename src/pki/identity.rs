@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, cell::Cell};
 
-use crate::{Purpose, Validity, parse_ca_bundle, parse_leaf};
+use crate::{Purpose, Validity, parse_mounted_ca_bundle, parse_mounted_leaf};
 
 /// The files of a TLS Secret.
 #[derive(Default)]
@@ -76,10 +76,13 @@ pub fn choose_client(
 
 /// Whether a member that has started with `server` accepts this client certificate.
 fn is_accepted(client: &TlsFiles<'_>, server: &TlsFiles<'_>, is_valid: impl Fn(&Validity) -> bool) -> bool {
-    let mut trusted = parse_ca_bundle(server.ca.as_deref()).unwrap_or_default();
+    let mut trusted = parse_mounted_ca_bundle(server.ca.as_deref()).unwrap_or_default();
     // Go checks the dates of a root too.
     trusted.retain(|ca| is_valid(&ca.valid));
     let purpose = Purpose { server: false, client: true };
-    let leaf = parse_leaf(client.certificate.as_deref(), client.key.as_deref(), purpose, &[]);
-    leaf.is_ok_and(|leaf| leaf.verify(&trusted).is_ok_and(|valid| is_valid(&valid)))
+    let leaf = parse_mounted_leaf(client.certificate.as_deref(), client.key.as_deref(), purpose, &[]);
+    leaf.is_ok_and(|leaf| {
+        leaf.verify(&trusted).is_ok_and(|valid| is_valid(&valid))
+            && leaf.check_size_as_client(&trusted).is_ok()
+    })
 }

@@ -1,7 +1,7 @@
 //! Whether etcd can sign JSON Web Tokens with a key.
 
 use crate::{
-    pem_blocks::{blocks, hint},
+    pem_blocks::{KEY_LABEL, blocks, check_encoding, hint},
     private_key::PrivateKey,
     public_key::Curve,
 };
@@ -14,8 +14,12 @@ pub fn check_jwt_key(file: &[u8], method: &str) -> Result<(), String> {
     if method.starts_with("HS") {
         return Ok(());
     }
+    check_first_block(file, method).or_else(|why| check_encoding("it", file, KEY_LABEL).and(Err(why)))
+}
+
+fn check_first_block(file: &[u8], method: &str) -> Result<(), String> {
     let key = match blocks(file).first() {
-        None => return Err(format!("it has no key in PEM format{}", hint(file, "PRIVATE KEY"))),
+        None => return Err(format!("it has no key in PEM format{}", hint(file, KEY_LABEL))),
         Some(block) if block.encrypted || block.label.starts_with("ENCRYPTED") => {
             return Err("it is encrypted, and etcd takes no password".to_owned());
         }

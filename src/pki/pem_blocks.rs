@@ -8,6 +8,8 @@ use pem::{EncodeConfig, LineEnding, Pem};
 
 /// The label of a PEM block with a certificate.
 pub(crate) const LABEL: &str = "CERTIFICATE";
+/// The end of the label of a PEM block with a private key.
+pub(crate) const KEY_LABEL: &str = "PRIVATE KEY";
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
@@ -48,13 +50,31 @@ fn block(label: &str, lines: &[&str]) -> Option<Block> {
     Some(Block { label: label.to_owned(), encrypted, der })
 }
 
+/// Checks that the file's encoding hides no block whose label ends in `label`. Go skips such a block without an error. `name`
+/// is the subject of the message.
+pub(crate) fn check_encoding(name: &str, file: &[u8], label: &str) -> Result<(), String> {
+    const MARK: char = '\u{feff}';
+    let text = String::from_utf8_lossy(file);
+    let count =
+        |text: &str| blocks(text.as_bytes()).iter().filter(|block| block.label.ends_with(label)).count();
+    let hides = |noise: &[char]| text.contains(noise[0]) && count(&text.replace(noise, "")) > count(&text);
+    if hides(&[MARK]) {
+        Err(format!(
+            "{name} has a byte order mark before a PEM block, so etcd skips that block. Remove the mark"
+        ))
+    // In UTF-16, each ASCII character has a NUL byte, and the byte order mark is not valid UTF-8.
+    } else if hides(&['\0', char::REPLACEMENT_CHARACTER, MARK]) {
+        Err(format!("{name} has PEM in UTF-16, which etcd cannot read. Save the file as ASCII"))
+    } else {
+        Ok(())
+    }
+}
+
 /// The likely reason that a file has no block with a label that ends in `label`, as the end of a message.
 pub(crate) fn hint(file: &[u8], label: &str) -> &'static str {
     let text = String::from_utf8_lossy(file);
     let marker = format!("{label}-----");
-    if file.starts_with(b"\xef\xbb\xbf") {
-        ". Remove the byte order mark at its start"
-    } else if blocks(file).iter().any(|block| block.label.ends_with("PRIVATE KEY")) {
+    if blocks(file).iter().any(|block| block.label.ends_with(KEY_LABEL)) {
         ". It has a private key"
     } else if text.contains(&marker) {
         ". etcd needs valid base64 between a BEGIN and an END line, each alone on its line and not indented"

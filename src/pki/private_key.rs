@@ -16,7 +16,7 @@ use x509_parser::asn1_rs::{Any, Class, FromDer as _, Oid, Tag};
 
 use crate::{
     der::{elements, sequence},
-    pem_blocks::{blocks, hint},
+    pem_blocks::{KEY_LABEL, blocks, hint},
     public_key::{self, Curve, Hash, PublicKey, trimmed},
     secret::{TLS_CRT, TLS_KEY},
 };
@@ -43,12 +43,14 @@ pub(crate) enum KeyPair {
 impl PrivateKey {
     /// The first private key in `tls.key`. The content determines the format, not the PEM label.
     pub(crate) fn read(file: Option<&[u8]>) -> Result<Self, String> {
-        const LABEL: &str = "PRIVATE KEY";
         let file = file.ok_or_else(|| format!("{TLS_KEY} is missing"))?;
         let is_key =
-            |label: &str| label.strip_suffix(LABEL).is_some_and(|s| s.is_empty() || s.ends_with(' '));
+            |label: &str| label.strip_suffix(KEY_LABEL).is_some_and(|s| s.is_empty() || s.ends_with(' '));
         let Some(block) = blocks(file).into_iter().find(|block| is_key(&block.label)) else {
-            return Err(format!("{TLS_KEY} has no usable private key in PEM format{}", hint(file, LABEL)));
+            return Err(format!(
+                "{TLS_KEY} has no usable private key in PEM format{}",
+                hint(file, KEY_LABEL)
+            ));
         };
         if block.encrypted || block.label.starts_with("ENCRYPTED") {
             return Err(format!(

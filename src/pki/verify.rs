@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     certificate::{Certificate, Purpose, Validity, fingerprint},
     chain::{Chain, chains, usable_chains},
-    pem_blocks::{LABEL, blocks, encode, hint},
+    handshake_size::check_ticket_size,
+    pem_blocks::{KEY_LABEL, LABEL, blocks, check_encoding, encode, hint},
     private_key::PrivateKey,
     san::Name,
     secret::{CA_CRT, TLS_CRT, TLS_KEY},
@@ -42,6 +43,15 @@ pub struct Leaf {
 /// # Errors
 /// A message that says what is wrong with `ca.crt`.
 pub fn parse_ca_bundle(pem: Option<&[u8]>) -> Result<Vec<Ca>, String> {
+    check_encoding(CA_CRT, pem.unwrap_or_default(), LABEL)?;
+    parse_mounted_ca_bundle(pem)
+}
+
+/// [`parse_ca_bundle`] for a file that members may run with. Like etcd, it skips a block that the file's encoding hides.
+///
+/// # Errors
+/// A message that says what is wrong with `ca.crt`.
+pub fn parse_mounted_ca_bundle(pem: Option<&[u8]>) -> Result<Vec<Ca>, String> {
     let pem = pem.ok_or_else(|| format!("{CA_CRT} is missing"))?;
     let mut all: Vec<Ca> = Vec::new();
     for (index, block) in blocks(pem).iter().enumerate() {
@@ -64,6 +74,27 @@ pub fn parse_ca_bundle(pem: Option<&[u8]>) -> Result<Vec<Ca>, String> {
 /// # Errors
 /// One message for each problem.
 pub fn parse_leaf(
+    certificate: Option<&[u8]>,
+    key: Option<&[u8]>,
+    purpose: Purpose,
+    names: &[String],
+) -> Result<Leaf, Vec<String>> {
+    check_pair_encoding(certificate.unwrap_or_default(), key.unwrap_or_default())?;
+    parse_mounted_leaf(certificate, key, purpose, names)
+}
+
+/// One message for each of `tls.crt` and `tls.key` whose encoding hides a block.
+pub(crate) fn check_pair_encoding(certificate: &[u8], key: &[u8]) -> Result<(), Vec<String>> {
+    let checks = [check_encoding(TLS_CRT, certificate, LABEL), check_encoding(TLS_KEY, key, KEY_LABEL)];
+    let problems = Vec::from_iter(checks.into_iter().filter_map(Result::err));
+    if problems.is_empty() { Ok(()) } else { Err(problems) }
+}
+
+/// [`parse_leaf`] for files that members may run with. Like etcd, it skips a block that a file's encoding hides.
+///
+/// # Errors
+/// One message for each problem.
+pub fn parse_mounted_leaf(
     certificate: Option<&[u8]>,
     key: Option<&[u8]>,
     purpose: Purpose,
@@ -114,6 +145,11 @@ impl Ca {
         &self.certificate.name
     }
 
+    /// The length of the subject's DER.
+    pub(crate) fn subject_bytes(&self) -> usize {
+        self.certificate.subject.len()
+    }
+
     /// The certificate as PEM, for a bundle.
     pub fn pem(&self) -> String {
         encode(&self.certificate.der)
@@ -150,6 +186,16 @@ impl Leaf {
         let roots: Vec<_> = all.iter().map(|ca| &*ca.certificate).collect();
         let longest = self.chains(&roots)?.iter().map(Chain::valid).max_by_key(|valid| valid.end);
         Ok(longest.unwrap_or_default())
+    }
+
+    /// Checks that the chain is short enough for [`client_config`](crate::client_config) to present to an etcd with these CAs.
+    ///
+    /// # Errors
+    /// A message with the chain's size.
+    pub fn check_size_as_client(&self, all: &[Ca]) -> Result<(), String> {
+        let roots: Vec<_> = all.iter().map(|ca| &*ca.certificate).collect();
+        let presented = Vec::from_iter([&*self.certificate].into_iter().chain(self.intermediates.iter()));
+        check_ticket_size(&presented, &self.chains(&roots).unwrap_or_default())
     }
 
     fn chains<'a>(&'a self, roots: &[&'a Certificate]) -> Result<Vec<Chain<'a>>, String> {

@@ -8,6 +8,7 @@ pub(crate) mod crl;
 pub(crate) mod default_peer;
 pub(crate) mod defrag;
 pub mod diagnosis;
+mod handshake_size;
 pub(crate) mod helper_pod;
 pub(crate) mod jwt;
 pub mod observed;

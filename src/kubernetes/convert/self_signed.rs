@@ -127,9 +127,9 @@ fn signer(content: &SecretData) -> Option<(Signer, Vec<pki::Ca>)> {
     let any = Purpose { server: false, client: false };
     let term = |[certificate, key]: [&str; 2]| {
         let (certificate, key) = (content.get(certificate), content.get(key));
-        let found = pki::parse_ca_bundle(certificate.as_deref()).ok()?;
+        let found = pki::parse_mounted_ca_bundle(certificate.as_deref()).ok()?;
         // Only checks that certificate and key match.
-        pki::parse_leaf(certificate.as_deref(), key.as_deref(), any, &[]).ok()?;
+        pki::parse_mounted_leaf(certificate.as_deref(), key.as_deref(), any, &[]).ok()?;
         let pki::Ca { id, valid, .. } = found.first()?;
         Some(CaValidity { id: id.clone(), from: seconds(valid.start), until: seconds(valid.end) })
     };

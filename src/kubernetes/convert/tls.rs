@@ -19,6 +19,7 @@ use crate::{
     client::owner_refs::controller_uid,
     convert::{
         default_peer::{self, by_name},
+        handshake_size,
         peer_sans::{self, SanMatch},
         self_signed,
         x509::{self, Packed, fingerprints},
@@ -244,8 +245,9 @@ fn operator(
     }
     let leaf = content(secret, get(secret)).transpose()?.and_then(|own| {
         let purpose = Purpose { server: false, client: true };
-        let mut leaf = x509::leaf(&own, purpose, &[])
+        let mut leaf = x509::wanted_leaf(&own, purpose, &[])
             .map_err(|problems| format!("Secret {secret}: {}", problems.join("; ")))?;
+        leaf.check_size_as_client(&trusted).map_err(|why| format!("Secret {secret}: {why}"))?;
         leaf.valid = leaf.verify(&trusted).map_err(|why| {
             let server = &sources.secret;
             format!("{CA_CRT} in Secret {server} does not verify {TLS_CRT} in Secret {secret}: {why}")
@@ -269,12 +271,19 @@ fn port(cluster: &EtcdCluster, sources: &Sources, get: &impl GetSecret) -> Check
         return CheckedPort { secret, source: Ok(None), copies: copies.map(|(_, name)| (name, None)) };
     }
     // A damaged Secret, or a foreign one with this name, does not count as a copy.
-    let copy = |state: SecretState| read(&*state.owned_by(cluster)?, Purpose::default(), &[]).ok();
+    let copy = |state: SecretState| {
+        let content = state.owned_by(cluster)?;
+        parsed(x509::leaf(&content, Purpose::default(), &[]), x509::trusted(&content)).ok()
+    };
     let copies = copies.map(|(state, name)| (name, copy(state)));
     let source = wanted(cluster, sources, get(&secret)).and_then(|read| with_clients(read, sources, get));
     let source = source.and_then(|read| match read.as_ref().map(|read| read.leaf.verify(&read.trusts)) {
         Some(Err(why)) => Err(format!("{CA_CRT} in Secret {secret} does not verify {TLS_CRT}: {why}")),
         _ => Ok(read),
+    });
+    let source = source.and_then(|read| {
+        let checked = read.iter().try_for_each(|read| check_ca_list(cluster, sources.port, read, &copies));
+        checked.map(|()| read).map_err(|why| format!("Secret {secret}: {why}"))
     });
     let present = source.iter().flatten().chain(copies.iter().filter_map(|(_, copy)| copy.as_ref()));
     let all: BTreeMap<&String, &pki::Ca> =
@@ -283,6 +292,24 @@ fn port(cluster: &EtcdCluster, sources: &Sources, get: &impl GetSecret) -> Check
     let pack = |read: ParsedSecret| Packed::new(&read.leaf, &all, &read.trusts);
     let copies = copies.map(|(name, copy)| (name, copy.map(pack)));
     CheckedPort { secret, source: source.map(|read| read.map(pack)), copies }
+}
+
+/// Checks that a handshake has room for the CAs of a port. Without mTLS, etcd lists none.
+fn check_ca_list(
+    cluster: &EtcdCluster,
+    port: Port,
+    wanted: &ParsedSecret,
+    copies: &[(String, Option<ParsedSecret>)],
+) -> Result<(), String> {
+    let has = cluster.status.as_ref().and_then(|status| status.observed.as_ref()?.tls.as_ref());
+    if port == Port::Client && operator_secret(cluster).is_none() && !has.is_some_and(|tls| tls.client_mtls) {
+        return Ok(());
+    }
+    let mounted =
+        has.into_iter().flat_map(|tls| [&tls.client_server_secret_ref, &tls.peer_secret_ref]).flatten();
+    let copy = |name: &str| copies.iter().find(|(copy, _)| copy == name)?.1.as_ref();
+    let mounted = mounted.filter_map(|secret| copy(&secret.name)).next();
+    handshake_size::check_cas(&wanted.trusts, mounted.map_or(&[], |copy| &copy.trusts))
 }
 
 /// A Secret's data. None until it is read.
@@ -304,7 +331,7 @@ fn with_clients(
     let Some(secret) = &sources.clients else { return Ok(read) };
     let Some(mut read) = read else { return Ok(None) };
     let Some(content) = content(secret, get(secret))? else { return Ok(None) };
-    let more = x509::trusted(&content).map_err(|problems| format!("Secret {secret}: {problems}"))?;
+    let more = x509::wanted_cas(&content).map_err(|problems| format!("Secret {secret}: {problems}"))?;
     let more = more.into_iter().filter(|one| read.trusts.iter().all(|known| known.id != one.id));
     let more: Vec<_> = more.collect();
     read.trusts.extend(more);
@@ -336,6 +363,11 @@ fn wanted(
             read(&content, purpose, &sans)
         })
         .map_err(|problems| format!("Secret {secret}: {}", problems.join("; ")))?;
+    match sources.port {
+        Port::Client => handshake_size::check_server_chain(&content),
+        Port::Peer => handshake_size::check_peer_chain(cluster, &content),
+    }
+    .map_err(|why| format!("Secret {secret}: {why}"))?;
     let checked = sources.port == Port::Peer && !by_name(cluster) && !is_alone(cluster);
     if checked && check_peer_sans(cluster, &found, None) == SanMatch::No {
         return Err(format!(
@@ -346,8 +378,13 @@ fn wanted(
 }
 
 fn read(content: &SecretData, purpose: Purpose, names: &[String]) -> Result<ParsedSecret, Vec<String>> {
-    let leaf = x509::leaf(content, purpose, names);
-    let trusts = x509::trusted(content);
+    parsed(x509::wanted_leaf(content, purpose, names), x509::wanted_cas(content))
+}
+
+fn parsed(
+    leaf: Result<Leaf, Vec<String>>,
+    trusts: Result<Vec<pki::Ca>, String>,
+) -> Result<ParsedSecret, Vec<String>> {
     match (leaf, trusts) {
         (Ok(mut leaf), Ok(trusts)) => {
             if let Ok(valid) = leaf.verify(&trusts) {

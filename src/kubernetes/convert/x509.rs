@@ -10,13 +10,27 @@ use kube::ResourceExt as _;
 
 use crate::access::secret_state::SecretData;
 
-/// The certificate of a TLS Secret. See [`pki::parse_leaf`].
+/// The certificate of a TLS Secret that may be in use. See [`pki::parse_mounted_leaf`].
 pub(crate) fn leaf(secret: &SecretData, purpose: Purpose, names: &[String]) -> Result<Leaf, Vec<String>> {
+    pki::parse_mounted_leaf(secret.get(TLS_CRT).as_deref(), secret.get(TLS_KEY).as_deref(), purpose, names)
+}
+
+/// The CAs of a TLS Secret that may be in use. See [`pki::parse_mounted_ca_bundle`].
+pub(crate) fn trusted(secret: &SecretData) -> Result<Vec<pki::Ca>, String> {
+    pki::parse_mounted_ca_bundle(secret.get(CA_CRT).as_deref())
+}
+
+/// The certificate of a Secret that the spec names. See [`pki::parse_leaf`].
+pub(crate) fn wanted_leaf(
+    secret: &SecretData,
+    purpose: Purpose,
+    names: &[String],
+) -> Result<Leaf, Vec<String>> {
     pki::parse_leaf(secret.get(TLS_CRT).as_deref(), secret.get(TLS_KEY).as_deref(), purpose, names)
 }
 
-/// The CAs that a TLS Secret trusts. See [`pki::parse_ca_bundle`].
-pub(crate) fn trusted(secret: &SecretData) -> Result<Vec<pki::Ca>, String> {
+/// The CAs of a Secret that the spec names. See [`pki::parse_ca_bundle`].
+pub(crate) fn wanted_cas(secret: &SecretData) -> Result<Vec<pki::Ca>, String> {
     pki::parse_ca_bundle(secret.get(CA_CRT).as_deref())
 }
 

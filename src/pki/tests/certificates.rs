@@ -1,6 +1,9 @@
 //! What is found in certificates, made by the same rules as those of users.
 
-use etcd_operator_pki::{Ca, Leaf, Purpose, Request, Signer, issue, issue_ca, parse_ca_bundle, parse_leaf};
+use etcd_operator_pki::{
+    Ca, Leaf, Purpose, Request, Signer, TlsFiles, check_jwt_key, choose_client, client_config, issue,
+    issue_ca, parse_ca_bundle, parse_leaf,
+};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose as Usage, IsCa,
     KeyPair,
@@ -115,4 +118,61 @@ fn what_is_signed_here_has_the_names_usages_and_times_that_were_asked_for() {
     assert_eq!(format!("{issued:?}"), "Issued", "no key reaches a log");
     let keyless = Signer { key: b"", ..signer };
     assert_eq!(issue(keyless, &request).unwrap_err(), "the CA has no usable private key");
+}
+
+#[test]
+fn a_byte_order_mark_or_utf_16_that_hides_a_block_is_named_in_each_file() {
+    let (root, other) = (ca("root"), ca("other"));
+    let (certificate, key) = signed(&root, ANY, &[]);
+    let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(bytes));
+    // `first` and `second` are what a file has, and the cause is hidden in one of them.
+    let spoiled = |first: &str, second: &str| {
+        let marked = |text: &str| format!("\u{feff}{text}");
+        [
+            (marked(&format!("{first}{second}")).into_bytes(), "byte order mark"),
+            (format!("{second}{}", marked(first)).into_bytes(), "byte order mark"),
+            (utf_16(&marked(&format!("{first}{second}").replace('\n', "\r\n")), u16::to_le_bytes), "UTF-16"),
+            (utf_16(first, u16::to_be_bytes), "UTF-16"),
+            ([second.as_bytes(), &utf_16(first, u16::to_le_bytes)].concat(), "UTF-16"),
+        ]
+    };
+    let assert_named = |said: String, file: &str, cause: &str| {
+        assert!(said.starts_with(file) && said.contains(cause), "{said}");
+    };
+    for (file, cause) in spoiled(&root.pem(), &other.pem()) {
+        assert_named(parse_ca_bundle(Some(&file)).err().unwrap(), "ca.crt", cause);
+    }
+    let judge = |certificate: &[u8], key: &[u8]| {
+        let of_secret = parse_leaf(Some(certificate), Some(key), BOTH, &[]).err().unwrap().concat();
+        [of_secret, client_config(root.pem().as_bytes(), Some((certificate, key))).unwrap_err()]
+    };
+    for (file, cause) in spoiled(&certificate, &root.pem()) {
+        judge(&file, key.as_bytes()).into_iter().for_each(|said| assert_named(said, "tls.crt", cause));
+    }
+    for (file, cause) in spoiled(&key, &certificate) {
+        judge(certificate.as_bytes(), &file)
+            .into_iter()
+            .for_each(|said| assert_named(said, "tls.key", cause));
+        assert_named(check_jwt_key(&file, "ES256").unwrap_err(), "it", cause);
+    }
+    let harmless =
+        read(&format!("\u{feff}# leaf\n{certificate}"), &format!("\u{feff}{certificate}{key}"), &[]);
+    assert!(harmless.ok() == read(&certificate, &key, &[]).ok());
+}
+
+#[test]
+fn a_client_presents_the_members_certificate_if_its_own_chain_is_too_long() {
+    let root = ca("root");
+    let files = |(certificate, key): (String, String)| TlsFiles {
+        ca: Some(root.pem().into_bytes().into()),
+        certificate: Some(certificate.into_bytes().into()),
+        key: Some(key.into_bytes().into()),
+    };
+    let (certificate, key) = signed(&root, "operator", &[]);
+    let server = files(signed(&root, ANY, &[]));
+    for (copies, is_own) in [(100, true), (250, false)] {
+        let own = files((certificate.clone() + &root.pem().repeat(copies), key.clone()));
+        let chosen = choose_client(Some(&server), Some(&own), &[], 1_800_000_000).unwrap().identity;
+        assert_eq!(chosen, if is_own { own.pair() } else { server.pair() });
+    }
 }

@@ -176,6 +176,15 @@ cert short other short "$CA,pathlen:0"
 cert between second short "$CA"
 cert too-deep p256 between "$SAN"
 row chain-too-long short 'too-deep between' 'path length constraint'
+# Both chains are within 100 bytes of what the operator accepts. For a client, etcd's session ticket has the CA too.
+cert padding second root "nsComment=$(printf %032000d 0)"
+der_bytes() { openssl x509 -in "$1.crt" -outform DER | wc -c; }
+padded() { cert "$1" p256 root "$SAN + nsComment=$(printf "%0$(($2 - $(der_bytes plain) - $(der_bytes padding)))d" 0)"; }
+padded large 65230
+padded small $((65230 - $(der_bytes root)))
+row chain-fills-a-message root 'large padding'
+cat small.crt padding.crt >"$at/client.crt"
+cp small.key "$at/client.key"
 through intermediate-is-no-ca 'basicConstraints=CA:FALSE' '' 'an intermediate CA lacks the basic constraint'
 
 # Usages, names and other extensions.
@@ -260,6 +269,10 @@ key pem-encrypted-pkcs1 rsa 'tls.key is encrypted'; openssl rsa -in rsa.key -tra
 key pem-der plain 'looks like DER' 'no certificate in PEM format'; openssl x509 -in plain.crt -outform DER -out "$at/tls.crt"
 key pem-base64-twice plain 'base64-encoded twice'; base64 plain.key >"$key"
 key pem-byte-order-mark plain 'byte order mark'; sed -i '1s/^/\xef\xbb\xbf/' "$at/ca.crt"
+key pem-byte-order-mark-before-a-comment plain; sed -i '1s/^/\xef\xbb\xbf# comment\n/' "$at"/*
+key pem-byte-order-mark-before-two-cas plain 'byte order mark'; { printf '\xef\xbb\xbf'; cat root.crt short.crt; } >"$at/ca.crt"
+key pem-byte-order-mark-before-a-chain plain 'byte order mark'; { printf '\xef\xbb\xbf'; cat plain.crt root.crt; } >"$at/tls.crt"
+key pem-utf-16 plain UTF-16; iconv -f ASCII -t UTF-16 plain.key >"$key"
 key pem-indented plain 'not indented'; sed -i 's/^/  /' "$at/tls.crt"
 key pem-swapped plain 'It has a private key'; cp plain.key "$at/tls.crt"; cp plain.crt "$key"
 

@@ -343,3 +343,114 @@ fn a_copy_has_the_certificate_of_one_secret_and_the_authorities_of_both() {
         "it is decided again"
     );
 }
+
+type Data = BTreeMap<String, ByteString>;
+
+fn appended(mut data: Data, key: &str, more: &str) -> Data {
+    data.get_mut(key).unwrap().0.extend(more.as_bytes());
+    data
+}
+
+/// CAs whose subjects take a little over 1,000 bytes each.
+fn long_named(count: usize) -> String {
+    let one = |_| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "x".repeat(1_000));
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
+    };
+    (0..count).map(one).collect()
+}
+
+fn server(mutual: bool) -> EtcdCluster {
+    let operator = mutual.then(|| json!({"name": "s"}));
+    cluster(json!({"client": {"serverSecretRef": {"name": "s"}, "operatorClientSecretRef": operator}}))
+}
+
+fn refusal(source: Source) -> Option<String> {
+    match source {
+        Source::Unusable(why) => Some(why),
+        Source::Usable(_) => None,
+        Source::Unknown => panic!("it was read"),
+    }
+}
+
+#[test]
+fn a_chain_is_refused_if_its_receiver_has_no_room_for_it() {
+    let good = data(&ca(), &[MEMBERS, LONG], &[]);
+    let [fits, long] =
+        [26, 30].map(|count| present(appended(good.clone(), TLS_CRT, &long_named(count)), None));
+    assert_eq!(refusal(source(&server(false), fits)), None);
+    let said = refusal(source(&server(false), long.clone())).unwrap();
+    assert!(
+        said.starts_with("Secret s: the chain in tls.crt takes ") && said.contains("31 certificates"),
+        "{said}"
+    );
+    let get = |name: &str| if name == "s" { long.clone() } else { SecretState::Absent };
+    let said = refusal(view(&server(true), get).operator.unwrap().1).unwrap();
+    assert!(said.starts_with("Secret s: the chain in tls.crt takes "), "{said}");
+    for (version, running, is_refused) in [
+        ("3.6.16", None, false),
+        ("3.5.19", None, false),
+        ("3.5.18", None, true),
+        ("3.5.35", Some("3.5.11,3.5.35"), true),
+    ] {
+        let mut cluster = peers();
+        cluster.spec.version = version.to_owned();
+        cluster.status.get_or_insert_default().running_version = running.map(str::to_owned);
+        let said = refusal(source(&cluster, long.clone()));
+        assert_eq!(said.map(|why| why.contains("upgrade etcd")), is_refused.then_some(true), "{version}");
+    }
+}
+
+#[test]
+fn cas_that_a_certificate_request_has_no_room_for_are_refused_only_with_mtls() {
+    let good = data(&ca(), &[MEMBERS, LONG], &[]);
+    let [fits, many] =
+        [63, 64].map(|count| present(appended(good.clone(), CA_CRT, &long_named(count)), None));
+    for cluster in [peers(), server(true)] {
+        assert_eq!(refusal(source(&cluster, fits.clone())), None);
+        let said = refusal(source(&cluster, many.clone())).unwrap();
+        assert!(said.starts_with("Secret s: ") && said.contains("These 65 CAs take "), "{said}");
+    }
+    assert_eq!(refusal(source(&server(false), many)), None);
+}
+
+#[test]
+fn a_rotation_needs_room_for_the_old_and_the_new_cas_unless_the_old_ones_have_none() {
+    let good = data(&ca(), &[MEMBERS, LONG], &[]);
+    let with = |count, owner| present(appended(good.clone(), CA_CRT, &long_named(count)), owner);
+    let mut cluster = peers();
+    let observed = json!({"replicas": 3, "version": "3.6.16", "storage": {}, "tls": {"peerSecretRef": {"name": "db-peer-copy-b"}}});
+    cluster.status.get_or_insert_default().observed = serde_json::from_value(observed).unwrap();
+    for (mounted, is_refused) in [(20, false), (40, true), (70, false)] {
+        let secrets = BTreeMap::from([
+            ("s", with(40, None)),
+            ("db-peer-copy-a", with(40, Some("u"))),
+            ("db-peer-copy-b", with(mounted, Some("u"))),
+        ]);
+        let said = refusal(view(&cluster, |name| secrets[name].clone()).peer.unwrap().source);
+        assert_eq!(
+            said.map(|why| why.contains("during a rotation")),
+            is_refused.then_some(true),
+            "{mounted}"
+        );
+    }
+}
+
+#[test]
+fn a_copy_stays_valid_with_what_is_refused_in_the_secret_of_the_spec() {
+    let ca = ca();
+    let good = data(&ca, &[MEMBERS, LONG], &[]);
+    let marked = format!("\u{feff}{}", ca.pem());
+    for (key, more, cause) in [
+        (TLS_CRT, &long_named(30), "the chain in tls.crt"),
+        (CA_CRT, &long_named(64), "CAs take"),
+        (TLS_CRT, &marked, "tls.crt has a byte order mark"),
+        (CA_CRT, &marked, "ca.crt has a byte order mark"),
+    ] {
+        let secret = present(appended(good.clone(), key, more), Some("u"));
+        let port = view(&server(true), |_| secret.clone()).client.unwrap();
+        assert!(port.copies.values().all(Option::is_some), "{cause}");
+        assert!(refusal(port.source).is_some_and(|why| why.contains(cause)), "{cause}");
+    }
+}

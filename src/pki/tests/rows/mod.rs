@@ -9,7 +9,7 @@ use std::{
     time::SystemTime,
 };
 
-use etcd_operator_pki::{Purpose, parse_ca_bundle, parse_leaf};
+use etcd_operator_pki::{Purpose, check_chain_size, parse_ca_bundle, parse_leaf};
 
 /// The rows, in a directory that is removed with them.
 pub(crate) struct Table {
@@ -63,10 +63,14 @@ impl Row {
     pub(crate) fn verdict(&self) -> Result<(), String> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
         let trusted = parse_ca_bundle(Some(&self.file("ca.crt")))?;
+        check_chain_size(&self.file("tls.crt"))?;
         for (file, server, names) in [("tls", true, &["*.c.ns.svc".to_owned()][..]), ("client", false, &[])] {
             let [certificate, key] = ["crt", "key"].map(|end| self.file(&format!("{file}.{end}")));
             let leaf = parse_leaf(Some(&certificate), Some(&key), Purpose { server, client: !server }, names);
             let leaf = leaf.map_err(|wrong| wrong.join("; "))?;
+            if !server {
+                leaf.check_size_as_client(&trusted)?;
+            }
             let (verified, by) = (leaf.verify(&trusted), leaf.signed_by(&trusted));
             assert_eq!(verified.is_ok(), !by.is_empty(), "{}", self.name);
             assert_eq!(verified?, leaf.valid, "{}", self.name);
