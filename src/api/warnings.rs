@@ -4,16 +4,38 @@ use etcd_operator_core::version::EtcdVersion;
 
 use crate::{AutoCompactionMode, EtcdClusterSpec, StorageMedium, bytes};
 
+/// The first patch of each minor that enforces roles. Earlier patches let a user watch every key after one that the user may
+/// read (GHSA-xg4h-6gfc-h4m8), and most of them have further bypasses (CVE-2026-33343, CVE-2026-33413).
+const ENFORCES_ROLES: [EtcdVersion; 3] =
+    [EtcdVersion::new(3, 5, 33), EtcdVersion::new(3, 6, 14), EtcdVersion::new(3, 7, 1)];
+
 impl EtcdClusterSpec {
-    /// A warning for etcd 3.6.0 to 3.6.3. At a start, they panic on a log entry that promotes a member which was removed later
-    /// (etcd issues 20009 and 20340). Every member that the operator adds is promoted.
+    /// A warning for a version that crashes, or that does not enforce roles while authentication is enabled.
+    ///
+    /// At a start, etcd 3.6.0 to 3.6.3 panic on a log entry that promotes a member which was removed later (etcd issues 20009
+    /// and 20340). Every member that the operator adds is promoted.
     #[must_use]
     pub fn version_has_known_bug(&self) -> Option<String> {
+        const CRASH: &str =
+            "can crash at every start once a member has been removed, as in a scale-down or a replacement";
+        const BYPASS: &str = "does not enforce roles: a client can read keys that its roles do not permit";
+        const CURE: &str = "which also starts a member that crashes";
         let version: EtcdVersion = self.version.parse().ok()?;
-        (EtcdVersion::new(3, 6, 0)..EtcdVersion::new(3, 6, 4)).contains(&version).then(|| {
-            format!(
-                "etcd {version} can crash at every start once a member has been removed, as in a scale-down or a replacement. Set version to 3.6.4 or newer, which also starts a member that crashes"
-            )
+        let crashes = (EtcdVersion::new(3, 6, 0)..EtcdVersion::new(3, 6, 4)).contains(&version);
+        let has_auth = self.auth.as_ref().is_some_and(|auth| auth.enabled);
+        let fixed =
+            ENFORCES_ROLES.into_iter().find(|fixed| (fixed.minor_release()..*fixed).contains(&version));
+        Some(match (crashes, fixed.filter(|_| has_auth)) {
+            (false, None) => return None,
+            (true, None) => format!("etcd {version} {CRASH}. Set version to 3.6.4 or newer, {CURE}"),
+            (false, Some(fixed)) => {
+                format!("etcd {version} {BYPASS}. Set version to {fixed} or a later patch")
+            }
+            (true, Some(fixed)) => {
+                format!(
+                    "etcd {version} {CRASH}. It also {BYPASS}. Set version to {fixed} or a later patch, {CURE}"
+                )
+            }
         })
     }
 
@@ -96,6 +118,32 @@ mod tests {
             let spec = EtcdClusterSpec::new(version);
             assert_eq!((spec.version_has_known_bug().is_some(), spec.invalid()), (warned, vec![]));
         }
+    }
+
+    #[test]
+    fn a_patch_that_does_not_enforce_roles_runs_and_is_warned_of_only_with_authentication() {
+        let warning = |version: &str, enabled: bool| {
+            let spec = json!({"version": version, "auth": {"enabled": enabled, "allowPlaintext": true}});
+            let spec: EtcdClusterSpec = serde_json::from_value(spec).unwrap();
+            assert_eq!(spec.invalid(), vec![]);
+            spec.version_has_known_bug()
+        };
+        for (version, fixed) in [
+            ("3.5.11", "3.5.33"),
+            ("3.5.32", "3.5.33"),
+            ("3.6.8", "3.6.14"),
+            ("v3.6.13", "3.6.14"),
+            ("3.7.0", "3.7.1"),
+        ] {
+            let said = warning(version, true).unwrap();
+            assert!(said.contains("roles") && said.contains(&format!("Set version to {fixed} ")), "{said}");
+            assert_eq!((warning(version, false), warning(fixed, true)), (None, None));
+        }
+        let both = warning("3.6.3", true).unwrap();
+        assert!(
+            ["can crash", "roles", "Set version to 3.6.14 "].iter().all(|part| both.contains(part)),
+            "{both}"
+        );
     }
 
     fn warned(medium: &str, size: Value, limits: Value) -> bool {

@@ -29,7 +29,7 @@ pub mod ports;
 pub mod resources;
 
 pub use adapter::{Kubernetes, PreparedTls};
-pub use convert::client_certificate::ClientCertificates;
+pub use convert::{client_certificate::ClientCertificates, root_password::check_password};
 
 #[cfg(test)]
 mod fake_api;

@@ -27,7 +27,8 @@ use crate::{
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
     convert::{
-        adoption, crl, helper_pod::last_termination, jwt, observed, tls::with_versions, volume_record,
+        adoption, crl, helper_pod::last_termination, jwt, observed, root_password, tls::with_versions,
+        volume_record,
     },
     ports::{KubeWrites as _, MemberKey},
     resources::{self, metadata::changed, owners, pre_stop},
@@ -206,11 +207,12 @@ impl Kubernetes {
         let pod = resources::pod(member, &self.0.settings, instruction).map_err(build_failure)?;
         let cluster = self.stored_cluster(&key.cluster);
         let mut pod = resources::with_helper_settings(pod, cluster.as_deref());
+        let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
         if let Some(cluster) = cluster {
             let references = owners::of_pod(&pod.metadata, member, &cluster);
             owners::set(&mut pod.metadata, references);
+            root_password::remove_unusable_variable(&mut pod, &cluster, get);
         }
-        let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
         pod.metadata = with_versions(pod.metadata, member, get);
         pod.annotations_mut().insert(labels::MEMBER_SPEC.to_owned(), adoption::member_spec(member));
         Ok(self.with_own_secrets(key, member, pod))

@@ -7,7 +7,7 @@ use std::{
 
 use etcd_operator_api::{EtcdCluster, conditions, names};
 use etcd_operator_core::login::{Password, PasswordId, RootSource, RootView, SpecPassword, StoredPasswords};
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 
@@ -55,14 +55,44 @@ fn password(content: &SecretData, key: &str) -> Option<Password> {
     Some(Password { id: id_of(text.as_bytes()), text })
 }
 
-/// The password in the Secret of this name, or why etcd would not take it.
+/// The password in the Secret of this name, or why it cannot be used.
 pub(crate) fn usable(secret: &str, content: &SecretData) -> Result<Password, String> {
-    match password(content, PASSWORD) {
-        Some(password) if password.text.len() > MAX_PASSWORD_BYTES => Err(format!(
-            "the key {PASSWORD} of Secret {secret} has more than {MAX_PASSWORD_BYTES} bytes, which etcd does not accept"
-        )),
-        Some(password) => Ok(password),
-        None => Err(format!("Secret {secret} has no text under the key {PASSWORD}")),
+    check_password(secret, &content.get(PASSWORD).unwrap_or_default())?;
+    password(content, PASSWORD).ok_or_else(|| format!("Secret {secret} has no text under the key {PASSWORD}"))
+}
+
+/// Checks that etcd accepts the password in the Secret of this name, and that an environment variable can hold it.
+///
+/// # Errors
+/// A message that shows nothing of the password.
+pub fn check_password(secret: &str, password: &[u8]) -> Result<(), String> {
+    // In UTF-16, each ASCII character has a NUL byte.
+    let nuls = password.iter().filter(|byte| **byte == 0).count();
+    let why = if matches!(password, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+        || (nuls > 1 && nuls * 4 >= password.len())
+    {
+        "looks like UTF-16, and must be UTF-8 without a NUL byte".to_owned()
+    } else if nuls > 0 {
+        "has a NUL byte, which no environment variable can hold".to_owned()
+    } else if password.len() > MAX_PASSWORD_BYTES {
+        format!("has more than {MAX_PASSWORD_BYTES} bytes, which etcd does not accept")
+    } else {
+        return Ok(());
+    };
+    Err(format!("the key {PASSWORD} of Secret {secret} {why}"))
+}
+
+/// Removes a variable that has the spec's password with a NUL byte. The container would not start, and the runtime's error may
+/// show the value.
+pub(crate) fn remove_unusable_variable(pod: &mut Pod, cluster: &EtcdCluster, get: impl GetSecret) {
+    let has_nul = |name: &String| Some(get(name).present()?.get(PASSWORD)?.contains(&0));
+    let Some(secret) = root_secret_name(cluster).filter(|name| has_nul(name) == Some(true)) else { return };
+    let containers = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers);
+    for variables in containers.flat_map(|container| &mut container.env) {
+        variables.retain(|variable| {
+            let source = variable.value_from.as_ref().and_then(|from| from.secret_key_ref.as_ref());
+            source.is_none_or(|source| source.name != secret)
+        });
     }
 }
 

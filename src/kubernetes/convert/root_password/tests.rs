@@ -129,3 +129,39 @@ fn the_generated_secret_has_a_new_password_or_the_stored_one_and_a_foreign_one_i
         assert_eq!(passwords(&cluster, &get).unwrap().len(), count);
     }
 }
+
+#[test]
+fn a_password_with_a_nul_byte_is_refused_and_not_shown() {
+    let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(bytes));
+    for (password, cause) in [
+        (utf_16("hunter2", u16::to_le_bytes), "looks like UTF-16"),
+        (utf_16("hunter2", u16::to_be_bytes), "looks like UTF-16"),
+        (utf_16("\u{feff}пароль", u16::to_le_bytes), "looks like UTF-16"),
+        (utf_16(&"hunter2ü".repeat(6), u16::to_le_bytes), "looks like UTF-16"),
+        (b"hunter2\0".to_vec(), "has a NUL byte"),
+    ] {
+        let data = [(PASSWORD.to_owned(), ByteString(password))].into();
+        let secret = SecretState::of(Secret { data: Some(data), ..Secret::default() });
+        let SpecPassword::Unusable(said) = view(&on(), both(secret, SecretState::Absent)).unwrap().wanted
+        else {
+            panic!("it is accepted although it {cause}")
+        };
+        assert!(said.starts_with(&format!("the key password of Secret s {cause}")), "{said}");
+        assert!(!said.contains("hunter") && !said.contains('\0'), "{said}");
+    }
+}
+
+#[test]
+fn a_restore_gets_no_variable_with_a_nul_byte_and_a_stored_password_with_one_still_logs_in() {
+    let from =
+        |secret| json!({"name": secret, "valueFrom": {"secretKeyRef": {"name": secret, "key": "password"}}});
+    for (password, left) in [("ab", &["s", "own"][..]), ("a\0b", &["own"])] {
+        let pod = json!({"spec": {"containers": [{"name": "restore", "env": [from("s"), from("own")]}]}});
+        let mut pod: Pod = serde_json::from_value(pod).unwrap();
+        remove_unusable_variable(&mut pod, &on(), |_| present(&[("password", password)], None));
+        let variables = pod.spec.unwrap().containers.remove(0).env.unwrap();
+        assert_eq!(Vec::from_iter(variables.iter().map(|variable| variable.name.as_str())), left);
+    }
+    let get = both(present(&[("password", "new")], None), present(&[("password", "o\0l\0d\0")], Some("u")));
+    assert_eq!(passwords(&on(), get).unwrap()[0].text, "o\0l\0d\0");
+}
