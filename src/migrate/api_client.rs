@@ -241,7 +241,11 @@ impl Api {
             }
         }
         if security.enable_auth {
-            let secret: Option<Secret> = self.get(&namespace, &observed.root_secret(overrides)).await?;
+            let root = observed.root_secret(overrides);
+            let secret: Option<Secret> = self.get(&namespace, &root).await?;
+            let value = secret.as_ref().and_then(|secret| secret.data.as_ref()?.get("password"));
+            observed.root_password_refusal =
+                value.and_then(|value| etcd_operator_kubernetes::check_password(&root, &value.0).err());
             observed.root_password = secret.map(|secret| password(&secret).is_some());
         }
         Ok(observed)

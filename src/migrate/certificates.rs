@@ -25,7 +25,7 @@ impl CertificateInfo {
         let get = |key: &str| secret.data.as_ref()?.get(key).map(|value| value.0.as_slice());
         let cas = pki::parse_ca_bundle(get(CA_CRT));
         let nothing = Purpose { server: false, client: false };
-        let leaf = pki::parse_leaf(get(TLS_CRT), get(TLS_KEY), nothing, &[]);
+        let leaf = pki::parse_mounted_leaf(get(TLS_CRT), get(TLS_KEY), nothing, &[]);
         let verifies_leaf = matches!((&leaf, &cas), (Ok(leaf), Ok(all)) if !leaf.signed_by(all).is_empty());
         let members = format!("*.{}.{namespace}.svc", names::headless_service(cluster));
         let purpose = Purpose { server: true, client: peer };

@@ -59,6 +59,8 @@ pub struct Observed {
     pub secrets: BTreeMap<String, Option<CertificateInfo>>,
     /// Whether the Secret for root has a password. None if there is no such Secret.
     pub root_password: Option<bool>,
+    /// Why the operator would refuse that password.
+    pub root_password_refusal: Option<String>,
 }
 
 /// What the cluster's etcd reports.

@@ -26,6 +26,8 @@ pub(crate) fn check_objects(observed: &Observed) -> Vec<String> {
         refusals.push(format!("{wrong}, and restore a snapshot into it"));
     }
     check_name_conflicts(observed, &mut refusals);
+    let password = observed.root_password_refusal.iter();
+    refusals.extend(password.map(|why| format!("{why}. Give root another password, and put it there")));
     let Some(set) = &observed.statefulset else {
         refusals.push(format!(
             "StatefulSet {name} does not exist, so there is no cluster to migrate. Let the old operator create it first"

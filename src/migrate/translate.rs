@@ -94,7 +94,7 @@ pub(crate) fn translate(observed: &Observed, live: &EtcdState, overrides: &Overr
     spec.priority_class_name = template.priority_class_name.clone();
     spec.tolerations = template.tolerations.clone().unwrap_or_default();
     spec.node_selector = template.node_selector.clone().unwrap_or_default();
-    spec.pod_security_context = pod_user::translate(template, container, &mut warnings);
+    spec.pod_security_context = pod_user::translate(template, container, observed, &mut warnings);
     let mut extra = observed.legacy.spec.pod_template.metadata.clone();
     extra.labels = labels::merged(BTreeMap::new(), &extra.labels);
     extra.annotations = labels::merged(BTreeMap::new(), &extra.annotations);

@@ -395,6 +395,20 @@ fn root_gets_a_password_before_anything_else_and_no_plan_shows_one() {
     );
 }
 
+#[test]
+fn the_cluster_and_its_members_leave_the_user_to_a_platform_that_assigns_it() {
+    let mut all = objects();
+    for pod in all.iter_mut().filter(|object| object["kind"] == "Pod") {
+        pod["spec"]["containers"][0]["securityContext"] = json!({"runAsUser": 1_000_650_000});
+    }
+    let plan = planned(&all);
+    let created = plan.steps.iter().flat_map(|step| &step.actions).filter_map(|action| match action {
+        Action::Create { kind: Kind::EtcdCluster | Kind::EtcdMember, object } => Some(object),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(created.map(|object| &object["spec"]["podSecurityContext"])), [&json!({}); 4]);
+}
+
 fn with_authentication() -> Vec<Value> {
     let mut all = objects();
     of(&mut all, "LegacyCluster", "db")["spec"]["security"] = json!({ "enableAuth": true });

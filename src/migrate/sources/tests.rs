@@ -306,6 +306,46 @@ async fn members_keep_their_user_and_root_is_never_kept_silently() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ids_that_the_platform_assigns_stay_unset() {
+    let (user, files) = (json!({"runAsUser": 1_000_650_000}), json!({"fsGroup": 1_000_650_000}));
+    let (none, own) = (json!({}), json!({"runAsUser": 1_000_650_007}));
+    let groups = json!({"supplementalGroups": [6]});
+    for source in [BITNAMI, PLAIN] {
+        for (in_template, of_pod, of_container, wanted) in [
+            (&none, &files, &user, &none),
+            (&none, &user, &none, &none),
+            (&groups, &files, &user, &groups),
+            (&own, &files, &own, &own),
+            (&none, &none, &json!({"runAsUser": 0}), &json!({"runAsUser": 0, "fsGroup": 0})),
+        ] {
+            let mut all = source.objects();
+            set(&mut all)["spec"]["template"]["spec"]["securityContext"] = in_template.clone();
+            container(&mut all)["securityContext"] = json!({});
+            for pod in all.iter_mut().filter(|object| object["kind"] == "Pod") {
+                pod["spec"]["securityContext"] = of_pod.clone();
+                pod["spec"]["containers"][0]["securityContext"] = of_container.clone();
+            }
+            let plan = source.plan(&server(&all), &Overrides::default()).await;
+            assert_eq!(plan.manifest["spec"]["podSecurityContext"], *wanted);
+            assert_eq!(plan.warnings.concat().contains("OpenShift"), wanted["runAsUser"].is_null());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_root_password_that_the_operator_would_refuse_stops_the_migration() {
+    let mut all = PLAIN.objects();
+    let password = k8s_openapi::ByteString(b"p\0w\0".to_vec());
+    all.push(
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "root", "namespace": "tenant"},
+        "data": {"password": password}}),
+    );
+    let overrides = Overrides { auth_secret: Some("root".to_owned()), ..Overrides::default() };
+    let refusals = PLAIN.plan(&server(&all), &overrides).await.refusals.concat();
+    assert!(refusals.contains("the key password of Secret root looks like UTF-16"), "{refusals}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_plan_names_an_address_that_outlives_the_members_and_that_the_certificate_covers() {
     let warnings = BITNAMI.plan(&server(&BITNAMI.objects()), &Overrides::default()).await.warnings;
     assert!(
