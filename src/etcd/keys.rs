@@ -84,6 +84,41 @@ pub struct Scan {
     limit: usize,
 }
 
+impl Scan {
+    fn new(prefix: &str, revision: i64, count: u64) -> Self {
+        Self {
+            revision,
+            count,
+            stem: prefix.into(),
+            prefix_length: prefix.len(),
+            from: prefix.into(),
+            limit: 1,
+        }
+    }
+
+    /// The smallest key after all that begin with the stem. None at the end of the scan.
+    fn end(&self) -> Option<Vec<u8>> {
+        // The prefix is text, so it never ends with 0xFF.
+        let last = self.stem.iter().rposition(|byte| *byte < u8::MAX)?;
+        (last + 1 >= self.prefix_length).then(|| [&self.stem[..last], &[self.stem[last] + 1]].concat())
+    }
+
+    /// Moves past a page of the range up to `end`, which had `count` keys, and `more` than the page.
+    fn advance(&mut self, page: &[Entry], more: bool, count: i64, end: Vec<u8>) {
+        if let Some(last) = page.last().filter(|_| more) {
+            self.from = last.after();
+            self.stem.extend(last.key.get(self.stem.len()).filter(|_| count > WIDE_RANGE));
+        } else {
+            // A stem that ends with 0xFF has the same end as the stem without that byte, so both are done.
+            self.stem.truncate(end.len() - 1);
+            self.from = end;
+        }
+        if let Some(largest) = page.iter().map(|entry| entry.key.len() + entry.value.len()).max() {
+            self.limit = (PAGE_BYTES / largest.max(1)).min(self.limit * 2).clamp(1, PAGE_KEYS);
+        }
+    }
+}
+
 /// The keys of a cluster, through one of its voters.
 pub struct Keys {
     /// The voter's Status.
@@ -149,14 +184,11 @@ impl Keys {
     /// Starts a paged read of all keys under `prefix`, which includes every acknowledged write.
     pub async fn scan(&self, prefix: &str) -> Result<Scan, EtcdFailure> {
         let answer = self.range(prefix.as_bytes(), GetOptions::new().with_prefix().with_count_only()).await?;
-        Ok(Scan {
-            revision: answer.header().map_or(0, ResponseHeader::revision),
-            count: answer.count().unsigned_abs(),
-            stem: prefix.into(),
-            prefix_length: prefix.len(),
-            from: prefix.into(),
-            limit: 1,
-        })
+        Ok(Scan::new(
+            prefix,
+            answer.header().map_or(0, ResponseHeader::revision),
+            answer.count().unsigned_abs(),
+        ))
     }
 
     /// The next entries, in the order of their keys. None at the end.
@@ -164,11 +196,7 @@ impl Keys {
     /// # Errors
     /// A refusal if the scan's revision has been compacted.
     pub async fn page(&self, scan: &mut Scan) -> Result<Option<Vec<Entry>>, EtcdFailure> {
-        while scan.stem.len() >= scan.prefix_length {
-            let mut end = scan.stem.clone();
-            let Some(byte) = end.last_mut() else { break };
-            // It is never 0xFF: text has no such byte, and none is added below.
-            *byte += 1;
+        while let Some(end) = scan.end() {
             // The member has this revision, so it need not ask the leader.
             let options = GetOptions::new().with_revision(scan.revision).with_serializable();
             let options = options.with_range(end.clone()).with_limit(scan.limit as i64);
@@ -182,16 +210,8 @@ impl Keys {
                 answer => answer?,
             };
             let entries: Vec<Entry> = answer.take_kvs().into_iter().map(Entry::of).collect();
-            if let Some(last) = entries.last().filter(|_| answer.more()) {
-                scan.from = last.after();
-                let next = last.key.get(scan.stem.len()).copied();
-                scan.stem.extend(next.filter(|byte| *byte < u8::MAX && answer.count() > WIDE_RANGE));
-            } else {
-                scan.from = end;
-                scan.stem.pop();
-            }
-            if let Some(largest) = entries.iter().map(|entry| entry.key.len() + entry.value.len()).max() {
-                scan.limit = (PAGE_BYTES / largest.max(1)).min(scan.limit * 2).clamp(1, PAGE_KEYS);
+            scan.advance(&entries, answer.more(), answer.count(), end);
+            if !entries.is_empty() {
                 return Ok(Some(entries));
             }
         }
@@ -275,5 +295,49 @@ impl Keys {
             }
         }
         self.connection.call(&write).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Scans the prefix `p/` of these keys as etcd would answer. Returns how many keys etcd has counted.
+    fn count_scanned(suffixes: impl Iterator<Item = Vec<u8>>) -> usize {
+        let mut wanted = Vec::from_iter(suffixes.map(|suffix| [b"p/", &suffix[..]].concat()));
+        wanted.sort();
+        let all = [&[b"p".to_vec()], &wanted[..], &[b"p0".to_vec(), b"q".to_vec()]].concat();
+        let (mut scan, mut read, mut counted) = (Scan::new("p/", 1, 0), Vec::new(), 0);
+        while let Some(end) = scan.end() {
+            let range =
+                &all[all.partition_point(|key| *key < scan.from)..all.partition_point(|key| *key < end)];
+            let keys = range.iter().take(scan.limit).cloned();
+            let page = Vec::from_iter(keys.map(|key| Entry { key, ..Entry::default() }));
+            scan.advance(&page, range.len() > page.len(), range.len() as i64, end);
+            read.extend(page.into_iter().map(|entry| entry.key));
+            counted += range.len();
+        }
+        assert!(read == wanted, "{} of {} keys", read.len(), wanted.len());
+        counted
+    }
+
+    #[test]
+    fn the_keys_that_etcd_counts_grow_linearly_whatever_bytes_they_have() {
+        const KEYS: u64 = 100_000;
+        let shapes: [fn(u64) -> Vec<u8>; 5] = [
+            |n| n.to_string().into_bytes(),
+            |n| n.to_be_bytes().to_vec(),
+            |n| (!n).to_be_bytes().to_vec(),
+            |n| [&[(n % 3) as u8 + 0xFD, 0xFF, 0xFF][..], &n.to_be_bytes(), &[0xFF]].concat(),
+            |n| {
+                [vec![0xFF; (n % 7) as usize], if n < 7 { vec![] } else { n.to_string().into_bytes() }]
+                    .concat()
+            },
+        ];
+        for (shape, suffix) in shapes.into_iter().enumerate() {
+            // A range that is never narrowed costs 1,560 for each key. One with 256 narrower ranges costs 128.
+            let per_key = count_scanned((0..KEYS).map(suffix)) as u64 / KEYS;
+            assert!(per_key < 200, "shape {shape}: {per_key}");
+        }
     }
 }
