@@ -171,6 +171,7 @@ pub(crate) async fn bench() -> Result<Table> {
     Ok(table)
 }
 
+#[expect(clippy::disallowed_methods, reason = "a client of one member, as a user has it")]
 async fn fill(pod: &Pod, keys: u32) -> Result<()> {
     let ip = pod
         .status

@@ -1,6 +1,6 @@
 //! `kubectl-etcd`, which kubectl finds on the PATH and runs as `kubectl etcd`.
 
-use std::{io::Write as _, process::ExitCode};
+use std::process::ExitCode;
 
 use clap::Parser as _;
 use etcd_operator_kubectl::{Arguments, Screen, complete, progress, run};
@@ -8,10 +8,8 @@ use etcd_operator_kubectl::{Arguments, Screen, complete, progress, run};
 /// What a shell reports for kubectl, which SIGPIPE ends.
 const CLOSED_PIPE: u8 = 141;
 
-/// `eprintln!` would panic if stderr is a closed pipe.
 fn fail(error: &dyn std::error::Error) -> ExitCode {
-    let _ =
-        writeln!(std::io::stderr(), "error: {}", etcd_operator_api::printable(&error.to_string(), &['\n']));
+    Screen::print_error(error);
     ExitCode::FAILURE
 }
 

@@ -111,7 +111,7 @@ pub enum Command {
     Snapshot(SnapshotArgs),
     /// Restore a backup, in place or into a new cluster. Shows the moment and what will be lost, asks, and waits
     Restore(RestoreArgs),
-    /// Set up backups, take one now, list them, or export one to a local file
+    /// Set up backups, take one now, list or verify them, or export one to a local file
     Backup {
         /// The subcommand.
         #[command(subcommand)]

@@ -24,6 +24,10 @@ pub(super) async fn run(
     outcome["cluster"] = json!(selection.cluster.as_ref().map(qualified_name));
     let target = selection.any_endpoint().await?;
     let alarms = selection.connection.etcd.alarms(&target, TIMEOUT).await?;
+    // A script tells by the empty output.
+    if alarms.is_empty() && screen.is_live() {
+        screen.println(format!("{} has no alarm", selection.name()))?;
+    }
     let corrupt = match action {
         AlarmAction::Disarm { corrupt, .. } => corrupt,
         AlarmAction::List { output, .. } if output.is_data() => {

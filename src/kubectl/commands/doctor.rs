@@ -57,7 +57,7 @@ pub(super) async fn save(
     super::progress::show("collecting objects and logs");
     let missing = bundle::save(kubernetes, (&observed, &environment, &findings), path).await?;
     if !args.output.is_data() {
-        missing.iter().try_for_each(|why| screen.println(format!("\nNot saved: {why}")))?;
+        missing.iter().try_for_each(|why| screen.say(format!("\nNot saved: {why}")))?;
         screen
             .println(format!("\nSaved {}. It has no Secret, but its logs can name keys", path.display()))?;
     }

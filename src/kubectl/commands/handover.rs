@@ -104,7 +104,7 @@ pub(super) fn cluster_changes(kubernetes: &Kubernetes, cluster: &EtcdCluster) ->
 }
 
 pub(super) fn say_not_awaited(screen: &mut Screen<'_>) -> Result<(), Failure> {
-    screen.println("Requested, and not done yet: --timeout 0 does not wait")
+    screen.println("The work is not done yet: --timeout 0 does not wait")
 }
 
 /// Follows requested work. None if the user does not want to wait.

@@ -141,9 +141,9 @@ fn request(plain: &str, last: &[String]) -> String {
 
 /// The member to recover from, or why recovery is refused.
 fn survivor<'a>(report: &'a ClusterReport, from: Option<&str>) -> Result<&'a MemberReport, String> {
-    if let Some(serving @ 1..) = report.serving {
+    if let Some(1..) = report.serving {
         return Err(format!(
-            "{}/{} has a quorum: {serving} voters serve. No recovery is needed. Run kubectl etcd doctor",
+            "{}/{} has a quorum, so no recovery is needed. Run kubectl etcd doctor",
             report.namespace, report.name
         ));
     }

@@ -31,27 +31,36 @@ impl Style {
         Text::styled(style.apply_to(&*Text::from(word)).to_string())
     }
 
-    /// Wraps the text, and indents every line but the first. A command in backticks stays on one line, to be copied.
+    /// Wraps the text, and indents every line but the first. A command stays on one line, to be copied.
     pub(crate) fn wrap(self, text: &str, indent: usize) -> String {
         let width = self.width.map_or(PARAGRAPH, |width| usize::from(width).min(PARAGRAPH));
         let mut lines = vec![String::new()];
-        let mut is_quoted = false;
-        let ends_word = |c: char| {
-            is_quoted ^= c == '`';
-            c.is_whitespace() && !is_quoted
-        };
-        for word in text.split(ends_word).filter(|word| !word.is_empty()) {
+        for word in unbroken(&Text::from(text)) {
             match lines.last_mut() {
-                Some(line) if line.is_empty() => line.push_str(word),
+                Some(line) if line.is_empty() => line.push_str(&word),
                 Some(line) if indent + line.chars().count() + 1 + word.chars().count() <= width => {
                     line.push(' ');
-                    line.push_str(word);
+                    line.push_str(&word);
                 }
-                _ => lines.push(word.to_owned()),
+                _ => lines.push(word),
             }
         }
         lines.join(&format!("\n{}", " ".repeat(indent)))
     }
+}
+
+/// The words of a text. A command counts as one: all between backticks, or from `kubectl` to the end of its clause.
+fn unbroken(text: &str) -> Vec<String> {
+    let (mut all, mut is_quoted, mut is_command) = (Vec::<String>::new(), false, false);
+    for word in text.split_whitespace() {
+        match all.last_mut() {
+            Some(last) if is_quoted || is_command => *last += &format!(" {word}"),
+            _ => all.push(word.to_owned()),
+        }
+        is_quoted ^= word.matches('`').count() % 2 == 1;
+        is_command = !is_quoted && (is_command || word == "kubectl") && !word.ends_with(['.', ',']);
+    }
+    all
 }
 
 /// A cell of a table, with escaped content.
@@ -112,6 +121,17 @@ mod tests {
         assert!(text.contains("\x1b[38;5;9m\\u001b[39m\\u001b[2J"), "{text:?}");
         let lines = console::strip_ansi_codes(&text).into_owned();
         assert_eq!(lines, "NAME                 NEXT\n\\u001b[39m\\u001b[2J  a\n");
+    }
+
+    #[test]
+    fn a_paragraph_is_never_broken_within_a_command() {
+        let text = "It is paused, so first run kubectl etcd -n shop resume db. Then see `kubectl etcd -n shop status db` again";
+        let lines = [
+            "It is paused, so first run",
+            "kubectl etcd -n shop resume db. Then see",
+            "`kubectl etcd -n shop status db` again",
+        ];
+        assert_eq!(TERMINAL.wrap(text, 0), lines.join("\n"));
     }
 
     #[test]

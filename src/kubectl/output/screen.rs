@@ -34,6 +34,14 @@ impl<'a> Screen<'a> {
         Self { live: live && !dumb, colour: live && !unwanted && !dumb, width, ..Self::plain(out) }
     }
 
+    /// Prints a failure on stderr.
+    pub fn print_error(error: &dyn std::error::Error) {
+        let (mut stderr, width) =
+            (io::stderr(), console::Term::stderr().size_checked().map(|(_, columns)| columns));
+        // The pipe may be closed.
+        let _ = Screen { width, ..Screen::plain(&mut stderr) }.say(format!("error: {error}"));
+    }
+
     /// Sends all text to stderr, without colours, until [`Self::document`].
     pub(crate) fn divert(&mut self) {
         (self.diverted, self.colour) = (true, false);

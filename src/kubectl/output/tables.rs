@@ -41,7 +41,11 @@ fn serves(member: &MemberReport) -> Cell {
 
 /// What only etcd can tell about a member. A dash would read as "none" for a member that is only unreachable from here.
 fn probed<T: ToString>(member: &MemberReport, value: Option<T>) -> Cell {
-    if value.is_none() && member.serves != Serves::No { Cell::new("unknown") } else { Cell::or_dash(value) }
+    if value.is_none() && member.etcd.is_none() && member.serves != Serves::No {
+        Cell::new("unknown")
+    } else {
+        Cell::or_dash(value)
+    }
 }
 
 /// The cluster's health in one line. `concern` is the root cause of what needs a user.
@@ -166,16 +170,17 @@ pub(crate) fn members(observed: &Observation, style: Style) -> Text {
     text
 }
 
+fn why_not(member: &MemberReport) -> Option<String> {
+    let of_pod = || (member.pod != "Running").then(|| format!("its Pod: {}", member.pod));
+    member.trouble.clone().or_else(of_pod).filter(|_| member.serves != Serves::Yes)
+}
+
 /// Whether each member serves, and why not.
 pub(crate) fn health(report: &ClusterReport, style: Style) -> Text {
-    let rows = report.members.iter().map(|m| {
-        vec![
-            Cell::new(&m.name),
-            Cell::new(role(m.role)),
-            serves(m),
-            Cell::or_dash(m.trouble.as_ref().filter(|_| m.serves != Serves::Yes)),
-        ]
-    });
+    let rows = report
+        .members
+        .iter()
+        .map(|m| vec![Cell::new(&m.name), Cell::new(role(m.role)), serves(m), Cell::or_dash(why_not(m))]);
     Text::from(style.wrap(&headline(report, None), 0))
         + "\n\n"
         + table(&["MEMBER", "ROLE", "SERVES", "WHY NOT"], rows, style)

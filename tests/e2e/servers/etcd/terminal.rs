@@ -116,7 +116,8 @@ impl World {
         server.raw().await.put("/shop/\x1b[38;5;10morders/1", "x".repeat(2_000), None).await.unwrap();
 
         let objects = [load("54000c1/defaults"), load("809b855/operations")].concat();
-        let mut world = Self { server, objects, home: tempfile::tempdir().unwrap(), cuts: Cuts::default() };
+        let mut world =
+            Self { server, objects, home: tempfile::tempdir_in("/tmp").unwrap(), cuts: Cuts::default() };
         world.edit(
             "EtcdCluster",
             json!({"status": {"clusterID": ids.cluster_id.to_string(), "observedGeneration": 1}}),
@@ -202,7 +203,7 @@ impl World {
         let mut terminal = vt100::Parser::new(100, columns, 0);
         terminal.process(&output.stdout);
         let screen = terminal.screen();
-        let mut text = format!("$ kubectl etcd {line}\n");
+        let mut text = String::new();
         let mut coloured = BTreeSet::new();
         for (row, content) in (0..).zip(screen.rows(0, columns)) {
             let _ =
@@ -220,8 +221,9 @@ impl World {
             }
         }
         let colours = String::from_iter(coloured.iter().map(|word| format!(", {word}")));
-        let text = text.trim_end().replace(home, "HOME").replace(|c: char| c.is_ascii_digit(), "9");
-        format!("{text}\n[exit {}{colours}]\n\n", output.status.code().unwrap())
+        let mask = |text: &str| text.replace(home, "HOME").replace(|c: char| c.is_ascii_digit(), "9");
+        let code = output.status.code().unwrap();
+        format!("$ kubectl etcd {line}\n{}\n[exit {code}{}]\n\n", mask(text.trim_end()), mask(&colours))
     }
 }
 
