@@ -109,7 +109,8 @@ async fn ask_members(
     };
     let (cutoff, etcd) = (cutoff.shared(), &connection.etcd);
     let ask = async |(name, target): (&String, _)| {
-        let status = etcd.status(target).inspect_ok(|_| answered.send_modify(|has_answered| *has_answered = true));
+        let status =
+            etcd.status(target).inspect_ok(|_| answered.send_modify(|has_answered| *has_answered = true));
         let (status, mut serves) = futures::join!(
             until(cutoff.clone(), status),
             until(cutoff.clone(), etcd.linearizable_read(target))
