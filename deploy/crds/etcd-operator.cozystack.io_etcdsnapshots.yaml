@@ -230,6 +230,10 @@ spec:
                     description: The revision of users and roles. Only in snapshots of a continuous backup with authentication.
                     format: int64
                     type: integer
+                  checkedAt:
+                    description: When a Pod of its schedule last found the file. Absent with a continuous backup, whose recorder looks for the files.
+                    format: date-time
+                    type: string
                   checksum:
                     description: Checksum of the whole file before compression and encryption, as `<algorithm>:<hex>`.
                     type: string
@@ -250,6 +254,10 @@ spec:
                     description: Number of keys in the file of a prefix. Absent for a snapshot of a whole cluster.
                     format: int64
                     type: integer
+                  missingSince:
+                    description: Since when its schedule has found the file to be missing or replaced. No restore chooses such a snapshot.
+                    format: date-time
+                    type: string
                   revision:
                     description: 'etcd''s revision: every write up to it is in the snapshot.'
                     format: int64
