@@ -221,7 +221,11 @@ impl World {
             }
         }
         let colours = String::from_iter(coloured.iter().map(|word| format!(", {word}")));
-        let mask = |text: &str| text.replace(home, "HOME").replace(|c: char| c.is_ascii_digit(), "9");
+        // How many pages of the database are free depends on when etcd commits.
+        let mask = |text: &str| {
+            let nines = text.replace(home, "HOME").replace(|c: char| c.is_ascii_digit(), "9");
+            nines.replace("99%  ", "9%   ").replace("99%", "9%")
+        };
         let code = output.status.code().unwrap();
         format!("$ kubectl etcd {line}\n{}\n[exit {code}{}]\n\n", mask(text.trim_end()), mask(&colours))
     }
