@@ -124,10 +124,11 @@ async fn logs(
                 tail_lines: Some(LINES),
                 ..Default::default()
             };
-            match request(format!("reading the log of Pod {name}"), api.logs(&name, &params)).await {
+            let file = format!("logs/{name}.{}{suffix}.log", container.name);
+            match request(file.clone(), api.logs(&name, &params)).await {
                 Ok(log) => {
                     let lines = log.lines().filter(|line| keep(line)).map(|line| format!("{line}\n"));
-                    files.push((format!("logs/{name}.{}{suffix}.log", container.name), lines.collect()));
+                    files.push((file, lines.collect()));
                 }
                 Err(failure) => note(failure),
             }
