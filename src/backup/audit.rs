@@ -20,7 +20,7 @@ use crate::{
     integrity::PREFIX_MAGIC,
     keys::Identities,
     location::PARALLEL,
-    segment::Segment,
+    segment::{self, Segment},
     settings::Settings,
 };
 
@@ -49,6 +49,8 @@ pub struct Audit {
     pub checksums: BTreeMap<String, String>,
     /// The snapshots that the catalog has, but the folder does not.
     pub missing: BTreeSet<String>,
+    /// The files of the folder whose names are not those of snapshots.
+    pub skipped: Vec<String>,
     /// A sentence for each file that is missing or damaged, and for what that keeps from being restored.
     pub problems: Vec<String>,
 }
@@ -100,7 +102,7 @@ impl Auditor<'_> {
         let (listed, entries) = futures::try_join!(folder.list(""), entry::files(folder))?;
         let present: BTreeSet<&str> = listed.iter().map(|file| file.path.as_str()).collect();
         let wanted = self.settings.trimmed("RESTORE_CLUSTER");
-        for file in entries.iter().filter(|file| !present.contains(file.as_str())) {
+        for file in entries.iter().filter(|file| !file.starts_with('.') && !present.contains(file.as_str())) {
             let is_other = |entry: Entry, wanted: &str| {
                 entry.cluster.is_some_and(|cluster| !is_named(&cluster, wanted))
                     && entry.artifact.cluster_id.as_deref() != wanted.rsplit('/').next()
@@ -110,15 +112,19 @@ impl Auditor<'_> {
             {
                 continue;
             }
-            self.found
-                .problems
-                .push(format!("{}{file} is missing, although the catalog has its entry", folder.uri()));
+            self.found.problems.push(format!(
+                "{}{file} is missing: it was deleted, or its upload has not ended. If it is gone for good, delete its entry, catalog/{file}.json",
+                folder.uri()
+            ));
             self.found.missing.insert(file.clone());
         }
         let known: BTreeSet<&str> = self.catalog.snapshots.iter().map(|found| found.file.as_str()).collect();
         let mut prefixes = Vec::new();
-        for file in listed.iter().filter(|file| !known.contains(file.path.as_str())) {
+        let is_visible = |path: &str| !path.starts_with('.') && !path.ends_with('/');
+        for file in listed.iter().filter(|file| is_visible(&file.path) && !known.contains(file.path.as_str()))
+        {
             if !EXTENSIONS.iter().any(|extension| file.path.ends_with(extension)) {
+                self.found.skipped.push(file.path.clone());
                 continue;
             }
             let is_prefix = match Entry::find(folder, &file.path).await? {
@@ -168,6 +174,7 @@ impl Auditor<'_> {
             match inspected {
                 Ok(inspected) => drop(self.found.checksums.insert(file.file, inspected.checksum)),
                 Err(Failure::NoKey { .. }) if !self.has_keys => self.found.encrypted += 1,
+                Err(_) if self.has_expired(&file.file).await? => continue,
                 // One archived file does not end the audit.
                 Err(failure) => self.found.problems.push(failure.to_string()),
             }
@@ -176,6 +183,14 @@ impl Auditor<'_> {
             (progress.advance)(done, total);
         }
         Ok(())
+    }
+
+    /// Whether retention has deleted this file since the listing. It begins with the oldest snapshot, and keeps the newest.
+    async fn has_expired(&self, path: &str) -> Result<bool, Failure> {
+        let Catalog { folder, snapshots, .. } = self.catalog;
+        let [oldest, .., newest] = &snapshots[..] else { return Ok(false) };
+        let is_gone = async |path: &str| Ok::<_, Failure>(folder.file(path)?.find().await?.is_none());
+        Ok(is_gone(&oldest.file).await? && is_gone(path).await? && !is_gone(&newest.file).await?)
     }
 
     /// Each segment must match its own hash, and be the one whose hash its successor names.
@@ -196,11 +211,14 @@ impl Auditor<'_> {
         };
         let mut reads = stream::iter(run.numbers.clone()).map(read).buffered(PARALLEL);
         let mut before: Option<(String, i64)> = None;
-        while let Some(read) = reads.next().await {
+        for number in run.numbers.clone() {
+            let Some(read) = reads.next().await else { break };
             self.found.segments += 1;
             let (segment, damage) = match read.map_err(crashed)? {
                 Err(Failure::Permanent(problem)) => {
-                    self.found.problems.push(problem);
+                    if !self.has_expired(&segment::path(&run.chain, number)).await? {
+                        self.found.problems.push(problem);
+                    }
                     before = None;
                     continue;
                 }
@@ -225,4 +243,30 @@ impl Auditor<'_> {
 /// A segment without writes has nothing to decrypt.
 fn is_encrypted(segment: &Segment) -> bool {
     segment.header.encrypted && segment.header.bytes > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_snapshot_that_retention_deletes_during_the_audit_is_no_problem() {
+        let sample =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/stored/809b855/backups/whole.db");
+        let names = ["db-20270101-0100.db", "db-20270101-0200.db", "db-20270101-0300.db"];
+        for (deleted, problems) in [(&names[..1], 0), (&names[..2], 0), (&names[1..2], 1), (&names[..], 3)] {
+            let (folder, mut settings) = (tempfile::tempdir().unwrap(), Settings::default());
+            settings.set("PVC_MOUNT_PATH", folder.path());
+            for name in names {
+                fs::copy(sample, folder.path().join(name)).unwrap();
+            }
+            let catalog = Catalog::read(&settings).await.unwrap();
+            deleted.iter().for_each(|name| fs::remove_file(folder.path().join(name)).unwrap());
+            let found =
+                audit(&catalog, &settings, Progress { step: drop, advance: |_, _| () }).await.unwrap();
+            assert_eq!(found.problems.len(), problems, "{deleted:?}: {:?}", found.problems);
+        }
+    }
 }

@@ -20,7 +20,10 @@ pub(crate) async fn find_newest() -> Result<(), Failure> {
 
 /// The same for a schedule's hourly check. Only a lost file fails for good.
 pub(crate) async fn check_newest() -> Result<(), Failure> {
-    fault_of_newest().await?.map_or(Ok(()), |fault| Err(Failure::Permanent(fault)))
+    let Some(fault) = fault_of_newest().await? else { return Ok(()) };
+    // A proxy without a route answers 404 too, but then also to a listing.
+    location::folder(env()).await.map_err(passing)?.list("catalog/markers-v1").await.map_err(passing)?;
+    Err(Failure::Permanent(fault))
 }
 
 async fn fault_of_newest() -> Result<Option<String>, Failure> {

@@ -46,7 +46,7 @@ pub(crate) enum IntegrityError {
         "it is packed with {0}, which the operator cannot read. Unpack it, or pack it with gzip, zstd or zip"
     )]
     Packed(&'static str),
-    #[error("it is encrypted. Decrypt it first")]
+    #[error("it is encrypted in another format than the binary one of age. Decrypt it first")]
     Encrypted,
     #[error("it was cut short")]
     CutShort,

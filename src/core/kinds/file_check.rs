@@ -66,6 +66,8 @@ pub enum CheckStep {
     Found(String),
     /// Record that its file is gone.
     Missing(String),
+    /// The same without a warning, because a lifecycle rule does the work of retention.
+    Expired(String),
     /// Remove that record, because the file was put back.
     Returned(String),
     /// Delete the Pod.
@@ -129,8 +131,12 @@ fn may_look(schedule: &ScheduleView, now: Time) -> bool {
 fn compare(schedule: &ScheduleView, listing: &Listing) -> Option<CheckStep> {
     // Retention deletes a file before its EtcdSnapshot.
     let expiring = schedule.removal.as_ref().and_then(|pod| pod.snapshot.as_ref());
+    let has_retention = schedule.keep_last.is_some() || schedule.keep_for.is_some();
+    let has_expired =
+        |file: &StoredFile| !has_retention && file.listed_as.as_ref() < listing.files.keys().next();
     stored(schedule).rev().filter(|snapshot| Some(&snapshot.name) != expiring).find_map(|snapshot| {
         match (listing.has(&snapshot.file)?, snapshot.file.missing) {
+            (false, false) if has_expired(&snapshot.file) => Some(CheckStep::Expired(snapshot.name.clone())),
             (false, false) => Some(CheckStep::Missing(snapshot.name.clone())),
             (true, true) => Some(CheckStep::Returned(snapshot.name.clone())),
             _ => None,

@@ -40,7 +40,7 @@ pub(super) async fn hold(
     };
     let taken = || {
         Failure::refused(format!(
-            "another kubectl etcd defrag is working on {}, and two members must not be down at once. Nothing was changed",
+            "another defrag command is working on {}, and two members must not be down at once. Nothing was changed",
             cluster.name_any()
         ))
     };

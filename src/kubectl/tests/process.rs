@@ -158,6 +158,13 @@ mod tests {
             (":", "locked -i age/old.txt", 0, "Result nothing is missing or damaged"),
             (":", "locked -o json", 0, r#""notChecked": [ "the content of"#),
             (":", "locked -i age/new.txt", 1, "encrypted for another key"),
+            ("head -c 999 whole.db | gzip >open/b.db.gz", "open", 0, "Not checked 1 file whose name"),
+            (
+                "touch open/.DS_Store open/catalog/._db-1.db.zst.json",
+                "open",
+                0,
+                "Result nothing is missing or damaged",
+            ),
             ("mkdir none", "none", 1, "has no snapshots"),
             ("rm open/db-1.db.zst", "open", 1, "db-1.db.zst is missing"),
             ("rm open/catalog/*", "open", 1, "no snapshot precedes them"),

@@ -43,9 +43,7 @@ async fn no_work_is_handed_to_an_operator_that_has_stopped() {
     let lease = json!({"metadata": {"name": "db-kubectl-etcd-defrag"},
         "spec": {"renewTime": Timestamp::now().strftime("%FT%T%.6fZ").to_string()}});
     create::<Lease>(&scene, lease).await;
-    assert!(
-        fails(&scene, &format!("defrag --pod {}", names[0])).await.contains("another kubectl etcd defrag")
-    );
+    assert!(fails(&scene, &format!("defrag --pod {}", names[0])).await.contains("another defrag command"));
     assert!(run(&scene, "restart").await.contains("not done yet"));
     run(&scene, "wait").await;
     scene.finish().await;

@@ -615,6 +615,15 @@ fn a_listing_counts_only_for_files_that_it_could_have_seen() {
     let with = |size| Listing { files: [("s9.db".to_owned(), size)].into(), ..empty() };
     let missing = Some(CheckStep::Missing("s9".into()));
     assert_eq!([empty(), with(6), with(7)].map(|it| step(&schedule, it)), [missing.clone(), missing, None]);
+    let newer = || Listing { files: [("s99.db".to_owned(), 7)].into(), ..empty() };
+    for (keep_last, expected) in
+        [(None, CheckStep::Expired("s9".into())), (Some(3), CheckStep::Missing("s9".into()))]
+    {
+        assert_eq!(
+            step(&ScheduleView { keep_last, keep_for: None, ..schedule.clone() }, newer()),
+            Some(expected)
+        );
+    }
     assert_eq!(step(&schedule, Listing { at: Time(9 * HOUR), ..empty() }), None);
     assert_eq!(step(&schedule, Listing { from: "t".into(), ..empty() }), None);
     let removal = Some(FilePod { snapshot: Some("s9".into()), begun: past(9), state: FilePodState::Running });

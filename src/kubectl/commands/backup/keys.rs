@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _},
+    io::{self, Read as _, Write as _},
 };
 
 use etcd_operator_backup::Settings;
@@ -14,10 +14,12 @@ pub(in crate::commands) fn add(
     settings: &mut Settings,
     KeyArgs { identity }: &KeyArgs,
 ) -> Result<(), Failure> {
+    // The program that writes a key may ask for a passphrase.
+    progress::stop();
     let mut keys = Vec::new();
     for path in identity {
         let read = if path.as_os_str() == "-" {
-            progress::show("reading the keys from standard input");
+            let _ = writeln!(io::stderr(), "Reading the keys from standard input");
             io::stdin().read_to_end(&mut keys)
         } else {
             File::open(path).and_then(|mut file| file.read_to_end(&mut keys))

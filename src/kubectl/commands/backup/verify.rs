@@ -80,6 +80,12 @@ impl Report {
         self.snapshots += found.snapshots as u64;
         self.segments += found.segments;
         self.problems.extend(found.problems);
+        if let Some(first) = found.skipped.first() {
+            self.not_checked.push(format!(
+                "{} whose name is not that of a snapshot, such as {first}. Check one with `kubectl etcd snapshot status`",
+                count(found.skipped.len() as u64, "file")
+            ));
+        }
         if found.encrypted > 0 {
             self.not_checked.push(format!(
                 "the content of {}. Only the sizes of such snapshots, and the hashes of such segments, were compared. Name the private key's file with --identity",

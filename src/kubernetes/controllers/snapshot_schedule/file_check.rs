@@ -74,6 +74,9 @@ impl ScheduleReconciler {
         let acted = match step {
             CheckStep::Found(name) => return self.mark(named(&name)?, "checkedAt", Some(to_api(now))).await,
             CheckStep::Returned(name) => return self.mark(named(&name)?, "missingSince", None).await,
+            CheckStep::Expired(name) => {
+                return self.mark(named(&name)?, "missingSince", Some(to_api(now))).await;
+            }
             CheckStep::Missing(name) => {
                 let is_marked = self.mark(named(&name)?, "missingSince", Some(to_api(now))).await?;
                 self.report_loss(schedule, describe_loss(&name));

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use etcd_operator_api::{RestorableWindow, SnapshotLocation};
+use etcd_operator_api::{EtcdSnapshotSchedule, RestorableWindow, SnapshotLocation};
 use etcd_operator_backup::{Audit, Catalog, Settings};
 use etcd_operator_core::kinds::windows::Span;
 use etcd_operator_kubernetes::{client::by_name, resources::location_key};
@@ -131,7 +131,12 @@ fn advise(failure: &Failure, location: &SnapshotLocation) -> String {
 /// What the objects promise for this location, and the store does not have.
 fn compare(backups: &Backups, location: &SnapshotLocation, catalog: &Catalog, found: &Audit) -> Vec<String> {
     let is_here = |other: &SnapshotLocation| location_key(other) == location_key(location);
-    let fault = |Stored { object, artifact, .. }: Stored<'_>| {
+    // Without retention, a lifecycle rule deletes the oldest files and leaves their EtcdSnapshots.
+    let keeps_all = |schedule: &EtcdSnapshotSchedule| {
+        is_here(&schedule.spec.destination) && schedule.spec.retention.is_none()
+    };
+    let oldest = catalog.snapshots.first().filter(|_| backups.schedules.iter().any(keeps_all));
+    let fault = |Stored { object, artifact, time }: Stored<'_>| {
         let (name, destination) = (object.name_any(), &object.spec.destination);
         let file = destination.file_name(&name);
         if !is_here(destination) || found.missing.contains(&file) {
@@ -139,6 +144,7 @@ fn compare(backups: &Backups, location: &SnapshotLocation, catalog: &Catalog, fo
         }
         let checksums = found.checksums.get(&file).zip(artifact.checksum.as_ref());
         let fault = match catalog.snapshots.iter().find(|stored| stored.file == file) {
+            None if oldest.is_some_and(|oldest| time < oldest.time) => return None,
             None => "is missing. If it has expired, delete the EtcdSnapshot",
             Some(stored) if artifact.size_bytes.is_some_and(|size| size.unsigned_abs() != stored.bytes) => {
                 "has another size than it was stored with"
