@@ -29,6 +29,7 @@ tests:
   clients::a_client_writes_with_its_secret_under_an_added_address_while_authentication_is_turned_on: [ClientSecretIncomplete, PeersUnverified]
   clients::root_logs_in_to_a_plain_member_only_once_the_spec_allows_that: [AuthCredentialsRejected, AuthRequiredNotConfigured, PasswordsUnencrypted, PeersUnverified]
   "conflicts::": [member-down]
+  continuous::slow::a_lost_snapshot_is_noticed: [BackupFileMissing, BackupFailing, BackupGap]
   continuous::slow::a_recovery_begins_a_new_window_and_retention_deletes_only_segments_of_that: [recovery]
   continuous::slow::the_advice_for_a_time_in_a_gap_loses_no_recorded_write: [BackupGap, FormerCluster, RestoreFailed]
   "defrag::": [member-down]

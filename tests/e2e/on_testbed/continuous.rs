@@ -188,6 +188,55 @@ mod slow {
     use crate::recovery::{lose, members, recover, recovered};
     use crate::support::shell::sh;
 
+    /// Deletes the file of the only snapshot, and waits until the operator has stored another.
+    async fn lose_the_only_snapshot(scene: &Scene, store: &ObjectStore) {
+        let api = scene.api::<EtcdSnapshot>();
+        let snapshots = scene.wait_all("one snapshot", |all: &[EtcdSnapshot]| all.len() == 1).await;
+        let name = snapshots[0].name_any();
+        assert!(run(scene, "backup verify db").await.contains("1 snapshot"));
+        let file = snapshots[0].spec.destination.file_name(&name);
+        fs::remove_file(store.file(&format!("prod/{file}"))).unwrap();
+        assert!(fails(scene, "backup verify db").await.contains(&file));
+
+        // The hourly check is due at once.
+        let earlier = json!({"status": {"completedAt": Timestamp::now() - Duration::from_secs(7_200)}});
+        api.patch_status(&name, &PatchParams::default(), &Patch::Merge(earlier)).await.unwrap();
+        let is_marked = |it: &EtcdSnapshot| json!(it.status)["artifact"]["missingSince"].is_string();
+        scene.wait_within(&name, "the loss is noticed", LIMIT, is_marked).await;
+        let tells = |event: &Event| event.reason.as_deref() == Some("BackupFileMissing");
+        scene.wait_all("an Event says so", |all| all.iter().any(tells)).await;
+        status(scene, "a new snapshot is stored", |status| {
+            status.last_success.as_ref().is_some_and(|last| last.name != name)
+                && conditions::is_true(&status.conditions, conditions::READY)
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_lost_snapshot_is_noticed_by_the_recorder_and_replaced() {
+        let mut scene = Scene::without_operator("unlisted").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        back_up(&scene, &store).await;
+        lose_the_only_snapshot(&scene, &store).await;
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn a_lost_snapshot_is_noticed_without_a_recorder_and_replaced() {
+        let mut scene = Scene::without_operator("unfound").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let to = format!("s3://{}/prod --endpoint {}", ObjectStore::BUCKET, store.endpoint());
+        run(&scene, &format!("backup schedule db --to {to} --secret s3 --keep-days 7")).await;
+        lose_the_only_snapshot(&scene, &store).await;
+        scene.finish().await;
+    }
+
     #[tokio::test]
     async fn the_advice_for_a_time_in_a_gap_loses_no_recorded_write() {
         let mut scene = Scene::without_operator("gap").await;
