@@ -212,7 +212,9 @@ impl Overview {
         // The line about backups says that there is none.
         let is_new = |finding: &&Finding| finding.reason != Reason::NoBackup || self.last_backup.is_some();
         for (n, finding) in self.findings.iter().filter(is_new).enumerate() {
-            let is_full = n == 0 && finding.severity > Severity::Hint;
+            // The advice for a root cause refers to that for the quorum.
+            let is_full =
+                (n == 0 || finding.reason == Reason::QuorumLost) && finding.severity > Severity::Hint;
             text.push(if n == 0 { "\n" } else { "" });
             text.push(if is_full { finding.text(style) } else { finding.headline(style) });
         }

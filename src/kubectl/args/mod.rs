@@ -85,7 +85,7 @@ pub enum Command {
     Top(ViewArgs),
     /// Show what fills the database: live keys and their history, by prefix. Downloads a snapshot to a temporary file
     Usage(UsageArgs),
-    /// Show the Events of a cluster, its members, Pods and volumes
+    /// Show the Events of a cluster, its members, Pods, volumes and backups
     Events(ViewArgs),
     /// Diagnose a cluster: what is wrong, why, and what to do. Exit code 0: healthy, 2: warning, 3: outage or data at risk
     Doctor {

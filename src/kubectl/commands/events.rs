@@ -1,4 +1,4 @@
-//! `kubectl etcd events`: the Events of a cluster, its members, Pods and PVCs, oldest first.
+//! `kubectl etcd events`: the Events of a cluster, its members, Pods, PVCs and backups, oldest first.
 
 use etcd_operator_api::{EtcdCluster, names};
 use k8s_openapi::{api::core::v1::Event, jiff::Timestamp};
@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::{EXIT_OK, Failure, Frame, Kubernetes, Style, Text, json};
 use crate::{
+    backups::Backups,
     connect::list,
     events::last_seen,
     output::{self, Cell, Color, units::age},
@@ -32,16 +33,28 @@ pub(super) async fn frame(
     style: Style,
 ) -> Result<Frame, Failure> {
     let namespace = cluster.namespace().unwrap_or_default();
-    let members: Vec<String> = kubernetes.members(&cluster).await?.iter().map(|m| m.name_any()).collect();
-    let events = list(&kubernetes.api::<Event>(&namespace), &ListParams::default()).await?;
-    let mut rows = rows(events, &cluster.name_any(), &members, Timestamp::now());
+    let (name, api, all) = (cluster.name_any(), kubernetes.api::<Event>(&namespace), ListParams::default());
+    let (members, events, backups) = tokio::join!(
+        kubernetes.members(&cluster),
+        list(&api, &all),
+        Backups::read(kubernetes, &namespace, &name)
+    );
+    let members: Vec<String> = members?.iter().map(|m| m.name_any()).collect();
+    // The command needs no right to list backups.
+    let mut rows = rows(events?, &name, &members, &backups.unwrap_or_default(), Timestamp::now());
     for row in &mut rows {
         row.message = kubernetes.flags.qualify(&namespace, &row.message);
     }
     Ok(Frame { text: table(&rows, style), data: json!(rows), code: EXIT_OK })
 }
 
-pub(super) fn rows(events: Vec<Event>, cluster: &str, members: &[String], now: Timestamp) -> Vec<EventRow> {
+pub(super) fn rows(
+    events: Vec<Event>,
+    cluster: &str,
+    members: &[String],
+    backups: &Backups,
+    now: Timestamp,
+) -> Vec<EventRow> {
     let ours = |kind: &str, name: &str| match kind {
         "EtcdCluster" => name == cluster,
         // The Events of a deleted member are recognised by its name.
@@ -52,6 +65,8 @@ pub(super) fn rows(events: Vec<Event>, cluster: &str, members: &[String], now: T
             }) || members.iter().any(|m| m == name)
         }
         "PersistentVolumeClaim" => members.iter().any(|m| names::pvc(m) == name),
+        "EtcdSnapshotSchedule" => backups.schedules.iter().any(|it| it.name_any() == name),
+        "EtcdSnapshot" => backups.snapshots.iter().any(|it| it.name_any() == name),
         _ => false,
     };
     let row = |event: Event| {
@@ -128,14 +143,26 @@ mod tests {
             event("Pod", "db-gone2", 3),
             event("EtcdMember", "db-x7k2p", 2),
             event("EtcdCluster", "db-two", 1),
+            event("EtcdSnapshotSchedule", "nightly", 5),
+            event("EtcdSnapshotSchedule", "db", 1),
             event("Pod", "db-two-x7k2p", 1),
         ];
         let now = "2026-01-01T00:03:01Z".parse().unwrap();
-        let rows = rows(events, "db", &["db-x7k2p".to_owned()], now);
+        let spec = json!({"clusterRef": {"name": "db"}, "destination": {}});
+        let backups =
+            json!({"schedules": [{"metadata": {"name": "nightly"}, "spec": spec}], "snapshots": []});
+        let rows =
+            rows(events, "db", &["db-x7k2p".to_owned()], &serde_json::from_value(backups).unwrap(), now);
         let objects: Vec<&str> = rows.iter().map(|l| l.object.as_str()).collect();
         assert_eq!(
             objects,
-            ["EtcdCluster/db", "EtcdMember/db-x7k2p", "Pod/db-gone2", "PersistentVolumeClaim/data-db-x7k2p"]
+            [
+                "EtcdCluster/db",
+                "EtcdMember/db-x7k2p",
+                "Pod/db-gone2",
+                "PersistentVolumeClaim/data-db-x7k2p",
+                "EtcdSnapshotSchedule/nightly"
+            ]
         );
         assert_eq!(rows[0].age, "3m");
     }

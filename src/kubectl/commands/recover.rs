@@ -68,7 +68,9 @@ pub(super) async fn run(
     };
     let changes = wait::member_changes(kubernetes, &cluster);
     match handover::await_end(kubernetes, changes, args.limit.timeout, screen, step).await? {
-        None | Some(End::Done) => Ok(()),
+        None => Ok(()),
+        // A restore clears the record of the recovery, and the operator would then judge the request again.
+        Some(End::Done) => annotate(kubernetes, &cluster, labels::RECOVER_FROM, None).await.map(drop),
         Some(End::Blocked(why) | End::TimedOut(why)) => {
             Err(Failure::refused(format!("{why}\n{}", give_up(kubernetes, &cluster, &request).await?)))
         }

@@ -30,7 +30,7 @@ fn json() {
         "status": Overview::of(ClusterReport::of(&observed), &observed, &environment(), findings.clone()),
         "members": members::to_json(&observed),
         "doctor": doctor::to_json("ns/db", &findings, &environment()),
-        "events": events::rows(vec![event], "db", &[], Default::default()),
+        "events": events::rows(vec![event], "db", &[], &Default::default(), Default::default()),
         "healthValues": [Health::Healthy, Health::Degraded, Health::NoQuorum, Health::Paused, Health::Unknown],
         "roleValues": [Role::Leader, Role::Voter, Role::Learner, Role::Joining, Role::Paused],
         "servesValues": [Serves::Yes, Serves::No, Serves::Unknown],

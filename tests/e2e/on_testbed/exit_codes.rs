@@ -97,7 +97,9 @@ async fn a_recovery_ends_with_1_if_it_is_refused_and_with_0_when_etcd_serves() {
     let said = fails(&scene, &format!("recover --from {} --force --yes", names[0])).await;
     assert!(said.contains("the operator refuses the recovery") && said.contains("is withdrawn"), "{said}");
     run(&scene, "recover --yes").await;
-    assert_eq!(scene.get("db").await.status_or_default().ready_members, 3);
+    let recovered = scene.get("db").await;
+    assert_eq!(recovered.status_or_default().ready_members, 3);
+    assert!(!recovered.annotations().contains_key(labels::RECOVER_FROM));
     assert_eq!(etcd::ask(&scene, "db", &["get", "kept"]).await.unwrap()["count"], 1);
     converged(&scene, "db", 3, LIMIT).await;
     scene.finish().await;
@@ -109,6 +111,8 @@ async fn a_schedule_and_a_snapshot_fail_if_the_store_does() {
     let store = snapshots::prepare(&scene).await;
     scene.start(&[snapshots::IMAGE]).await;
     scene.cluster("db", 1).await;
+    let said = fails(&scene, "backup schedule --to pvc://typo/db --keep-days 1").await;
+    assert!(said.contains("there is no PVC typo"), "{said}");
     let schedule = format!(
         "backup schedule --to s3://absent/db --endpoint {} --secret s3 --keep-days 1",
         store.endpoint()

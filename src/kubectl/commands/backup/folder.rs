@@ -146,7 +146,7 @@ pub(super) fn settings(
     let location = location(folder, &or_variables(folder, store, variable), None)?;
     if location.pvc.is_some() {
         return Err(Failure::refused(
-            "a PVC cannot be read from here. Copy the folder to this machine, or name the cluster in backup list",
+            "a PVC cannot be read from here. Copy the folder to this machine, or name the cluster",
         ));
     }
     location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));

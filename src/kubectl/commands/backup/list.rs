@@ -135,7 +135,14 @@ impl Listing {
                 } else {
                     6
                 };
-                table(&head[..columns], snapshots.iter().map(snapshot_row), style)
+                let (mut head, mut rows) =
+                    (head[..columns].to_vec(), Vec::from_iter(snapshots.iter().map(snapshot_row)));
+                // After a recovery, a revision has 16 digits.
+                if columns == 5 && snapshots.iter().all(|found| found.cluster == snapshots[0].cluster) {
+                    head.remove(1);
+                    rows.iter_mut().for_each(|row| drop(row.remove(1)));
+                }
+                table(&head, rows, style)
             }
         }];
         if !self.windows.is_empty() {

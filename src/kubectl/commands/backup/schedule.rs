@@ -5,7 +5,8 @@ use etcd_operator_api::{
     Reason, SnapshotRetention, conditions, labels,
 };
 use etcd_operator_backup::check_recipients;
-use k8s_openapi::api::core::v1::LocalObjectReference;
+use etcd_operator_kubernetes::client::by_name;
+use k8s_openapi::api::core::v1::{LocalObjectReference, PersistentVolumeClaim};
 use kube::{ResourceExt as _, api::PostParams, runtime::watcher};
 
 use super::{folder, now};
@@ -59,6 +60,15 @@ pub(super) async fn run(
         return screen.write(&manifest.map_err(|error| Failure::refused(error.to_string()))?);
     }
     handover::check_operator(kubernetes).await?;
+    if let Some(claim) = schedule.spec.destination.pvc.as_ref().map(|pvc| &pvc.claim_name) {
+        // The command needs no right to read PVCs.
+        let claims = kubernetes.api::<PersistentVolumeClaim>(&namespace);
+        if matches!(request(format!("reading PVC {claim}"), by_name::find(&claims, claim)).await, Ok(None)) {
+            return Err(Failure::refused(format!(
+                "there is no PVC {claim} in namespace {namespace}. Nothing was changed"
+            )));
+        }
+    }
     let (api, doing) =
         (kubernetes.api::<EtcdSnapshotSchedule>(&namespace), format!("creating EtcdSnapshotSchedule {name}"));
     // An older CRD, which would drop the encryption, refuses an object without spec.schedule.

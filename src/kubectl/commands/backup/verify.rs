@@ -27,6 +27,11 @@ pub(super) async fn run(
         Some(name) if arguments.options.of.is_some() || folder::is_folder(name) => {
             let mut settings =
                 folder::settings(name, &arguments.options, session.flags.namespace.as_deref())?;
+            if !name.contains(['/', '.']) {
+                report.note = Some(format!(
+                    "{name} is a directory. For a cluster of that name, write etcdcluster/{name}"
+                ));
+            }
             keys::add(&mut settings, &arguments.keys)?;
             let (catalog, found) = read(&settings).await?;
             if found.snapshots == 0 {
@@ -67,6 +72,7 @@ fn count(number: u64, noun: &str) -> String {
 #[derive(Default)]
 struct Report {
     folders: Vec<String>,
+    note: Option<String>,
     snapshots: u64,
     segments: u64,
     problems: Vec<String>,
@@ -97,6 +103,7 @@ impl Report {
     fn frame(&self, style: Style) -> Frame {
         let read = format!("{} and {}", count(self.snapshots, "snapshot"), count(self.segments, "segment"));
         let mut lines = Vec::from_iter(self.folders.iter().map(|folder| ("Folder", folder.clone())));
+        lines.extend(self.note.clone().map(|note| ("Note", note)));
         lines.push(("Read", read));
         lines.extend(self.not_checked.iter().map(|what| ("Not checked", what.clone())));
         lines.extend(self.problems.iter().take(SHOWN).map(|problem| ("Problem", problem.clone())));

@@ -77,8 +77,15 @@ const HEALTHY: &[&str] = &[
 /// After an edit that the operator has refused.
 const STOPPED: &[&str] = &["status", "wait", "restart", "replace-member db-4s684"];
 /// After etcd has crashed.
-const DOWN: &[&str] =
-    &["status", "health", "members", "doctor", "defrag", "recover --from db-4s684 --force --yes --timeout 0"];
+const DOWN: &[&str] = &[
+    "status",
+    "health",
+    "members",
+    "doctor",
+    "defrag",
+    "restart",
+    "recover --from db-4s684 --force --yes --timeout 0",
+];
 
 struct World {
     server: Server,

@@ -31,7 +31,7 @@ pub(super) async fn verify(
     let claims = volumes.iter().filter_map(|location| location.pvc.as_ref());
     report.not_checked.extend(claims.map(|pvc| {
         format!(
-            "PVC {}, which only a Pod can read. Set verify in the schedule, or copy the folder to this machine and name that directory",
+            "PVC {}, which only a Pod can read. A schedule with verify tests its snapshots there. To check all files, copy the folder to this machine and name that directory",
             pvc.claim_name
         )
     }));
