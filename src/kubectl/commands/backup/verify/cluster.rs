@@ -194,8 +194,7 @@ mod tests {
             concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/backups-v1-users"),
         );
         let (catalog, found) = read(&settings).await.unwrap();
-        let problems = |name: &str, artifact: Value, to: i64| {
-            let then = "2026-12-30T17:09:01Z";
+        let problems_at = |then: &str, name: &str, artifact: Value, to: i64| {
             let spec = json!({"clusterRef": {"name": "db"}, "destination": {"gcs": {"bucket": "b"}, "compression": "Zstd"}});
             let window = json!({"clusterID": "cdf818194e3a8c32", "from": then, "to": then, "fromRevision": 1, "toRevision": to});
             let backups: Backups = serde_json::from_value(json!({
@@ -208,9 +207,15 @@ mod tests {
             let [location] = locations(&backups)[..] else { panic!("not one folder") };
             compare(&backups, location, &catalog, &found).join("\n")
         };
+        let problems = |name, artifact, to| problems_at("2026-12-31T00:00:00Z", name, artifact, to);
         let whole = || json!({"uri": "", "sizeBytes": 694});
         assert_eq!(problems("db-1", whole(), 3), "");
         assert!(problems("db-2", whole(), 3).contains("EtcdSnapshot db-2 is missing"));
+        assert_eq!(
+            problems_at("2026-11-01T00:00:00Z", "db-2", whole(), 3),
+            "",
+            "a lifecycle rule has expired it"
+        );
         assert!(problems("db-1", json!({"uri": "", "sizeBytes": 9}), 3).contains("another size"));
         assert!(problems("db-1", json!({"uri": "", "checksum": "sha256:0"}), 3).contains("another checksum"));
         assert!(problems("db-1", whole(), 4).contains("revisions 1 to 4"));
