@@ -120,7 +120,9 @@ impl Auditor<'_> {
         }
         let known: BTreeSet<&str> = self.catalog.snapshots.iter().map(|found| found.file.as_str()).collect();
         let mut prefixes = Vec::new();
-        let is_visible = |path: &str| !path.starts_with('.') && !path.ends_with('/');
+        // On a volume, each snapshot has a file with the UID of its EtcdSnapshot.
+        let is_visible =
+            |path: &str| !path.starts_with('.') && !path.ends_with('/') && !path.ends_with(".uid");
         for file in listed.iter().filter(|file| is_visible(&file.path) && !known.contains(file.path.as_str()))
         {
             if !EXTENSIONS.iter().any(|extension| file.path.ends_with(extension)) {
