@@ -78,7 +78,8 @@ tests:
   manual::getting_started: [recovery, ClusterNotFound, MemberWithoutOwner]
   manual::maintenance_of_nodes: [PodUnschedulable]
   manual::restore_after_a_wrong_delete_and_a_lost_quorum: [recovery, restore-in-place, RestoreHeldBack]
-  manual::restore_of_copies_and_lost_objects: [lost-objects, ClusterNotFound]
+  # It deletes the EtcdMember of a voter that serves, so a replacement may start and find no peer.
+  manual::restore_of_copies_and_lost_objects: [lost-objects, crash, ClusterNotFound]
   "migrate::": [member-down]
   migrate::a_cluster_of_the_old_api_is_migrated_under_load_and_lives_on: [PeersUnverified]
   migrate::charts::apisix_keeps_its_user_on_volumes_that_no_other_user_can_read: [QuotaExceedsStorage]
