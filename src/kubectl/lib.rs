@@ -18,10 +18,11 @@ mod fixtures;
 pub mod interrupt;
 mod output;
 mod overview;
+pub mod progress;
 mod report;
 pub mod retained;
 
 pub use args::Arguments;
 pub use commands::{completion::complete, run, snapshot::save_snapshot};
 pub use failure::Failure;
-pub use output::{Screen, progress};
+pub use output::Screen;

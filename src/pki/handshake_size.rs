@@ -7,7 +7,6 @@ use crate::{
     chain::Chain,
     pem_blocks::{LABEL, blocks},
     secret::{CA_CRT, TLS_CRT},
-    verify::Ca,
 };
 
 /// The room for a list in a message. The 65,535 bytes of rustls's buffer also hold the framing of four records, 88 bytes, and
@@ -48,12 +47,9 @@ fn check_chain(count: usize, bytes: usize) -> Result<(), String> {
 }
 
 /// Checks the size of the CertificateRequest, in which a server with mTLS lists the subject of each CA that it trusts.
-///
-/// # Errors
-/// A message with the size of the list.
-pub fn check_ca_list_size<'a>(trusted: impl IntoIterator<Item = &'a Ca>) -> Result<(), String> {
+pub(crate) fn check_subjects(subjects: impl Iterator<Item = usize>) -> Result<(), String> {
     // Each entry has a length of two bytes.
-    let sizes = Vec::from_iter(trusted.into_iter().map(|ca| ca.subject_bytes() + 2));
+    let sizes = Vec::from_iter(subjects.map(|bytes| bytes + 2));
     let (count, bytes) = (sizes.len(), sizes.iter().sum::<usize>());
     if bytes <= MAX_LIST_BYTES {
         return Ok(());

@@ -28,10 +28,12 @@ mod verify;
 
 pub use certificate::{Purpose, Validity};
 pub use client::{Untrusted, client_config, object_store_config};
-pub use handshake_size::{check_ca_list_size, check_chain_size};
+pub use handshake_size::check_chain_size;
 pub use identity::{ClientCertificates, TlsFiles, choose_client};
 pub use issue::{Issued, Request, Signer, issue, issue_ca, issue_crl};
 pub use jwt::check_jwt_key;
 pub use packed::PackedFile;
 pub use secret::{CA_CRT, TLS_CRT, TLS_KEY};
-pub use verify::{Ca, Leaf, parse_ca_bundle, parse_leaf, parse_mounted_ca_bundle, parse_mounted_leaf};
+pub use verify::{
+    Ca, Leaf, check_ca_list_size, parse_ca_bundle, parse_leaf, parse_mounted_ca_bundle, parse_mounted_leaf,
+};

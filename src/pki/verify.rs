@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     certificate::{Certificate, Purpose, Validity, fingerprint},
     chain::{Chain, chains, usable_chains},
-    handshake_size::check_ticket_size,
+    handshake_size::{check_subjects, check_ticket_size},
     pem_blocks::{KEY_LABEL, LABEL, blocks, check_encoding, encode, hint},
     private_key::PrivateKey,
     san::Name,
@@ -21,6 +21,14 @@ pub struct Ca {
     /// The validity period.
     pub valid: Validity,
     certificate: Arc<Certificate>,
+}
+
+/// Checks that a server with mTLS can list the subjects of these CAs in a handshake.
+///
+/// # Errors
+/// A message with the size of the list.
+pub fn check_ca_list_size<'a>(trusted: impl IntoIterator<Item = &'a Ca>) -> Result<(), String> {
+    check_subjects(trusted.into_iter().map(Ca::subject_bytes))
 }
 
 /// A leaf certificate whose private key has been checked.

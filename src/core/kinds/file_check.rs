@@ -9,6 +9,7 @@ use crate::{
     kinds::{
         snapshot::ClusterState,
         snapshot_schedule::{FilePod, FilePodState, ScheduleView, ScheduledSnapshot, is_running, stored},
+        stored_file::StoredFile,
     },
     time::Time,
 };
@@ -17,25 +18,6 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(3_600);
 /// By how much the clocks of a recorder and of a snapshot's node may differ.
 const SKEW: Duration = Duration::from_secs(30);
-
-/// What the status of an EtcdSnapshot says of its file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StoredFile {
-    /// Its size as stored.
-    pub bytes: Option<u64>,
-    /// It has every write up to this revision.
-    pub revision: Option<i64>,
-    /// The version of etcd that it is from.
-    pub etcd_version: Option<String>,
-    /// When it was stored.
-    pub completed: Option<Time>,
-    /// When a Pod last found it.
-    pub checked: Option<Time>,
-    /// Whether it was found to be missing or replaced.
-    pub missing: bool,
-    /// Its name in a [`Listing`]. None if a listing does not cover it.
-    pub listed_as: Option<String>,
-}
 
 /// The snapshots of a schedule that its recorder has found in the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -142,11 +124,4 @@ fn compare(schedule: &ScheduleView, listing: &Listing) -> Option<CheckStep> {
             _ => None,
         }
     })
-}
-
-/// The message about a snapshot whose file is gone.
-pub fn describe_loss(snapshot: &str) -> String {
-    format!(
-        "the file of EtcdSnapshot {snapshot} is gone from the store, was replaced, or has lost its entry in the catalog"
-    )
 }

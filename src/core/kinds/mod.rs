@@ -9,5 +9,6 @@ pub mod prefix_restore;
 pub mod shared_folder;
 pub mod snapshot;
 pub mod snapshot_schedule;
+pub mod stored_file;
 pub mod verification;
 pub mod windows;

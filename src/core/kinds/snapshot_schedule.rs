@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::{
     kinds::{
-        file_check::{StoredFile, describe_loss},
         snapshot::{AgentView, ClusterState, TerminationMessage},
+        stored_file::{StoredFile, describe_loss},
         verification::{VerificationStep, VerificationView},
     },
     reason::Reason,

@@ -2,21 +2,24 @@
 
 use std::time::Duration;
 
+use etcd_operator_api::EtcdCluster;
 use futures::{StreamExt as _, stream::BoxStream};
 use kube::{
-    Api, Resource,
+    Api, Resource, ResourceExt as _,
     api::{ApiResource, DynamicObject},
     runtime::{WatchStreamExt as _, watcher},
 };
 use tokio::time::Instant;
 
-use super::{Failure, Kubernetes, Screen, handover::UNREAD, progress};
+use super::{Failure, Kubernetes, Screen, progress, qualified_name};
 use crate::output::units::age;
 
 /// A step that takes this long is late, and gets the advice in its message.
 const LATE: Duration = Duration::from_secs(30);
 /// How long a problem may last that can pass by itself. The kubelet makes a second attempt after 10 s.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+/// For the operator to read a request. A new replica takes over within half of that.
+pub(super) const UNREAD: Duration = PATIENCE.saturating_mul(2);
 
 /// The state of a change, as a line for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,6 +149,21 @@ impl Shown {
         }
         if is_new && !screen.is_live() { screen.println(format!("{elapsed:>4}  {step}")) } else { Ok(()) }
     }
+}
+
+pub(super) fn cluster_changes(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Vec<Changes> {
+    vec![changes::<EtcdCluster>(
+        kubernetes,
+        &cluster.namespace().unwrap_or_default(),
+        named(&cluster.name_any()),
+    )]
+}
+
+/// The same cluster, read again.
+pub(super) async fn current(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Result<EtcdCluster, Failure> {
+    let name = qualified_name(cluster);
+    let found = Some(kubernetes.cluster(Some(&name)).await?).filter(|found| found.uid() == cluster.uid());
+    found.ok_or_else(|| Failure::refused(format!("{name} was deleted and created again")))
 }
 
 #[cfg(test)]

@@ -7,13 +7,9 @@ use kube::ResourceExt as _;
 
 use super::{
     Failure, Kubernetes, OperatorState, Screen,
-    follow::{Changes, End, PATIENCE, Step, changes, follow, named},
-    wait,
+    follow::{Changes, End, Step, UNREAD, cluster_changes, current, follow},
 };
 use crate::output::units::age;
-
-/// For the operator to read a request. A new replica takes over within half of that.
-pub(super) const UNREAD: Duration = PATIENCE.saturating_mul(2);
 
 /// With these the operator changes no member until a user acts.
 const STOPS: [Reason; 5] = [
@@ -55,7 +51,7 @@ pub(super) async fn check(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     check_operator(kubernetes).await?;
-    let step = async || Ok(readiness(&wait::current(kubernetes, cluster).await?, work));
+    let step = async || Ok(readiness(&current(kubernetes, cluster).await?, work));
     match follow(kubernetes, cluster_changes(kubernetes, cluster), UNREAD * 2, screen, step).await? {
         End::Done => Ok(()),
         End::Blocked(why) | End::TimedOut(why) => {
@@ -93,14 +89,6 @@ fn readiness(cluster: &EtcdCluster, work: Work) -> Step {
         }
         None => Step::Done(String::new()),
     }
-}
-
-pub(super) fn cluster_changes(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Vec<Changes> {
-    vec![changes::<EtcdCluster>(
-        kubernetes,
-        &cluster.namespace().unwrap_or_default(),
-        named(&cluster.name_any()),
-    )]
 }
 
 pub(super) fn say_not_awaited(screen: &mut Screen<'_>) -> Result<(), Failure> {

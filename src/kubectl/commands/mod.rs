@@ -44,7 +44,8 @@ use crate::args::{Arguments, ClusterArg, Command, Format};
 use crate::connect::{
     Kubernetes, Selection, Session, observe, qualified_name, request, with_request_timeout,
 };
-use crate::output::{Screen, Style, Text, progress, tables};
+use crate::output::{Screen, Style, Text, tables};
+use crate::progress;
 use crate::{doctor::OperatorState, failure::Failure, report::ClusterReport};
 
 /// Exit codes. Only `health` and `doctor` use 2 and 3.

@@ -13,7 +13,7 @@ use kube::ResourceExt as _;
 
 use super::{
     Failure, Kubernetes, Screen, annotate,
-    follow::{End, PATIENCE, Step},
+    follow::{End, PATIENCE, Step, current},
     handover::{self, Work},
     observe, progress, qualified_name, tables, wait,
 };
@@ -57,7 +57,7 @@ pub(super) async fn run(
     let name = annotate(kubernetes, &cluster, labels::RECOVER_FROM, Some(&request)).await?;
     screen.say(format!("{name}: recovery from {} is requested. Ctrl-C does not stop it", survivor.name))?;
     let step = async || {
-        let cluster = wait::current(kubernetes, &cluster).await?;
+        let cluster = current(kubernetes, &cluster).await?;
         match recovery_step(&cluster, &request) {
             Some(step) => Ok(step),
             None => Ok(match wait::read_step(kubernetes, &cluster).await? {
@@ -116,7 +116,7 @@ async fn give_up(
     cluster: &EtcdCluster,
     request: &str,
 ) -> Result<&'static str, Failure> {
-    let cluster = wait::current(kubernetes, cluster).await?;
+    let cluster = current(kubernetes, cluster).await?;
     let recovery = cluster.status_or_default().recovery.filter(|recovery| recovery.request == request);
     match recovery.map(|recovery| recovery.phase) {
         Some(RecoveryPhase::Recovered) => {

@@ -9,7 +9,7 @@ use kube::api::{DeleteParams, Preconditions};
 
 use super::{
     Failure, Kubernetes, Screen,
-    follow::Step,
+    follow::{Step, current},
     handover::{self, Work},
     observe, request, suggest, wait,
 };
@@ -33,7 +33,7 @@ pub(super) async fn run_to_end(
     let (cluster, member) = delete(kubernetes, name, screen).await?;
     let id = member.status_or_default().member_id.and_then(|id| id.parse().ok());
     let step = async || {
-        let observed = Box::pin(observe(kubernetes, wait::current(kubernetes, &cluster).await?)).await?;
+        let observed = Box::pin(observe(kubernetes, current(kubernetes, &cluster).await?)).await?;
         // The EtcdMember stays for as long as its Pod, which may be on a dead node.
         let is_unlisted =
             id.zip(observed.list.as_ref().ok()).is_some_and(|(id, list)| list.by_id(id).is_none());
@@ -62,7 +62,7 @@ async fn delete(
         )));
     };
     handover::check(kubernetes, &cluster, Work::Members, screen).await?;
-    may_be_replaced(&wait::current(kubernetes, &cluster).await?).map_err(Failure::Refused)?;
+    may_be_replaced(&current(kubernetes, &cluster).await?).map_err(Failure::Refused)?;
     let same_uid = Preconditions { uid: member.uid(), resource_version: None };
     let params = DeleteParams { preconditions: Some(same_uid), ..DeleteParams::default() };
     request(format!("deleting EtcdMember {name}"), members.delete(name, &params)).await?;

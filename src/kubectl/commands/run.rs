@@ -14,7 +14,7 @@ use super::{ClusterArg, Failure, Kubernetes, Selection};
 use crate::{
     connect::listeners::{self, Listener},
     interrupt::{self, Scratch},
-    output::progress,
+    progress,
 };
 
 pub(super) async fn run(

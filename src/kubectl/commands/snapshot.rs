@@ -15,11 +15,7 @@ use etcd_operator_etcd::{Checksum, Etcd, EtcdReads as _, Snapshot};
 
 use super::{ClusterArg, Failure, Screen, Selection};
 use crate::args::{SnapshotAction, SnapshotArgs};
-use crate::{
-    connect::Session,
-    interrupt::Scratch,
-    output::{progress, units::size},
-};
+use crate::{connect::Session, interrupt::Scratch, output::units::size, progress};
 
 pub(super) async fn run(
     session: &Session,

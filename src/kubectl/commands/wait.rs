@@ -8,7 +8,7 @@ use etcd_operator_kubernetes::convert::{diagnosis::observed_cluster, time::from_
 use k8s_openapi::{api::core::v1::Pod, jiff::Timestamp};
 use kube::{ResourceExt as _, runtime::watcher};
 
-use super::follow::{Changes, End, PATIENCE, Step, changes, follow};
+use super::follow::{Changes, End, PATIENCE, Step, changes, cluster_changes, current, follow};
 use super::{Failure, Kubernetes, Screen, Text, Value, handover, json, progress, qualified_name};
 use crate::{
     connect::objects,
@@ -57,7 +57,7 @@ pub(super) fn member_changes(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> 
     let (namespace, selector) =
         (cluster.namespace().unwrap_or_default(), labels::cluster_selector(&cluster.name_any()));
     let labelled = || watcher::Config::default().labels(&labels::as_text(&selector));
-    let mut all = handover::cluster_changes(kubernetes, cluster);
+    let mut all = cluster_changes(kubernetes, cluster);
     all.push(changes::<EtcdMember>(kubernetes, &namespace, labelled()));
     all.push(changes::<Pod>(kubernetes, &namespace, labelled()));
     all
@@ -91,13 +91,6 @@ pub(super) fn doing(cluster: &EtcdCluster, step: String) -> Step {
         Some(condition) => Step::Waits(format!("{step}: {}", condition.message)),
         None => Step::Waits(step),
     }
-}
-
-/// The same cluster, read again.
-pub(super) async fn current(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Result<EtcdCluster, Failure> {
-    let name = qualified_name(cluster);
-    let found = Some(kubernetes.cluster(Some(&name)).await?).filter(|found| found.uid() == cluster.uid());
-    found.ok_or_else(|| Failure::refused(format!("{name} was deleted and created again")))
 }
 
 /// Prints the doctor's first finding, if that can be had.

@@ -14,7 +14,7 @@ use kube::{Api, Client, Resource, ResourceExt as _, api::ListParams, core::Deser
 use serde::de::DeserializeOwned;
 
 use super::{GlobalFlags, request};
-use crate::{failure::Failure, output::progress};
+use crate::{failure::Failure, progress};
 
 /// The API server client, with the context and namespace of a command.
 #[derive(Clone)]

@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 
 use super::{Kubernetes, qualified_name, request};
 use super::{etcd::EtcdConnection, observe::objects};
-use crate::{failure::Failure, output::progress};
+use crate::{failure::Failure, progress};
 
 /// A cluster, or with --pod one Pod. The Pod need not belong to an EtcdCluster.
 pub(crate) struct Selection {

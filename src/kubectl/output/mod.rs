@@ -2,7 +2,6 @@
 
 pub(crate) mod go_plugin;
 mod layout;
-pub mod progress;
 mod screen;
 pub(crate) mod tables;
 mod text;

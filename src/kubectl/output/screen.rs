@@ -2,8 +2,8 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write};
 
-use super::{Style, Text, progress};
-use crate::failure::Failure;
+use super::{Style, Text};
+use crate::{failure::Failure, progress};
 
 /// Where output goes.
 pub struct Screen<'a> {

@@ -3,7 +3,6 @@
 //! kube merges the kubeconfigs, selects the context and reloads a Pod's CA, and hyper-util talks to proxies. Each submodule says
 //! where kube would fail a user of kubectl. kube's default stack has no setting for the certificate rules or the read buffer.
 
-mod exec;
 mod kubeconfig;
 mod login;
 mod oidc;

@@ -7,7 +7,7 @@ use std::{
 
 use etcd_operator_backup::Settings;
 
-use crate::{args::backup::KeyArgs, failure::Failure, output::progress};
+use crate::{args::backup::KeyArgs, failure::Failure, progress};
 
 /// Gives the keys to whatever reads backups with these settings.
 pub(in crate::commands) fn add(

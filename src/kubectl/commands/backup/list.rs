@@ -5,7 +5,7 @@ use etcd_operator_backup::{Catalog, StoredSnapshot, show_time};
 use etcd_operator_core::{
     diagnosis::failing_backups,
     kinds::{
-        file_check::describe_loss,
+        stored_file::describe_loss,
         windows::{Point, Span},
     },
 };

@@ -11,7 +11,8 @@ use crate::{
     commands::{EXIT_OK, Frame, render},
     connect::Session,
     failure::Failure,
-    output::{Screen, Style, Text, progress},
+    output::{Screen, Style, Text},
+    progress,
 };
 
 /// How many problems the table shows. A wrong key fails every file.

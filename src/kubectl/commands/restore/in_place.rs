@@ -21,7 +21,7 @@ use super::Plan;
 use crate::{
     args::restore::RestoreArgs,
     commands::{
-        follow::{End, PATIENCE, Step, follow},
+        follow::{End, PATIENCE, Step, cluster_changes, current, follow},
         handover, wait,
     },
     connect::{self, Kubernetes, qualified_name},
@@ -86,7 +86,7 @@ async fn replace(
     let (api, name) =
         (kubernetes.api::<EtcdCluster>(&cluster.namespace().unwrap_or_default()), cluster.name_any());
     loop {
-        let read = wait::current(kubernetes, cluster).await?;
+        let read = current(kubernetes, cluster).await?;
         // An earlier attempt may have been applied.
         if to.is_none() && read.spec.restore_in_place.is_none() {
             return Ok(read);
@@ -120,8 +120,8 @@ async fn watch(
     screen: &mut Screen<'_>,
     step: impl AsyncFn(&EtcdCluster) -> Step,
 ) -> Result<End, Failure> {
-    let step = async || Ok(step(&wait::current(kubernetes, cluster).await?).await);
-    follow(kubernetes, handover::cluster_changes(kubernetes, cluster), timeout, screen, step).await
+    let step = async || Ok(step(&current(kubernetes, cluster).await?).await);
+    follow(kubernetes, cluster_changes(kubernetes, cluster), timeout, screen, step).await
 }
 
 /// Removes the previous request, and waits until the operator has seen that. A merge would keep its fields, and the operator
@@ -182,7 +182,7 @@ pub(super) async fn run(
     };
     // A blocked request acts once its cause is gone, so its withdrawal waits for an API server that does not answer.
     let patience = if was_blocked.load(Ordering::Relaxed) { PATIENCE } else { Duration::ZERO };
-    let read = retried(patience, async || wait::current(kubernetes, shown).await).await;
+    let read = retried(patience, async || current(kubernetes, shown).await).await;
     let restored = read.as_ref().ok().and_then(|cluster| progress(cluster, request));
     outcome["restoreInPlace"] = json!(restored);
     outcome["ready"] = json!(why.is_none() || restored.is_some_and(|it| it.phase == Phase::Restored));

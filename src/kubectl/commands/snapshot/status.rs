@@ -8,7 +8,8 @@ use crate::{
     args::backup::KeyArgs,
     commands::backup::keys,
     failure::Failure,
-    output::{Screen, progress, units::size},
+    output::{Screen, units::size},
+    progress,
 };
 
 pub(super) async fn run(path: &Path, identities: &KeyArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {

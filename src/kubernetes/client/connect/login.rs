@@ -1,5 +1,7 @@
 //! Authenticates requests, and logs in again when the credentials expire or get a 401.
 
+mod exec;
+
 use std::{fs, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -13,7 +15,7 @@ use tokio::sync::Mutex;
 use tower::BoxError;
 
 use super::{
-    ApiServer, exec,
+    ApiServer,
     kubeconfig::read_field,
     oidc,
     transport::{self, Pool},

@@ -6,8 +6,9 @@ use etcd_operator_api::{EtcdSnapshot, EtcdSnapshotSchedule, Reason, labels, name
 use etcd_operator_core::{
     kinds::{
         continuous::ContinuousView,
-        file_check::{CheckStep, StoredFile, describe_loss, next},
+        file_check::{CheckStep, next},
         snapshot_schedule::{FilePod, ScheduleView},
+        stored_file::{StoredFile, describe_loss},
     },
     time::Time,
 };

@@ -15,11 +15,8 @@ use kube::config::{ExecConfig, ExecInteractiveMode};
 use serde_json::json;
 use tokio::process::Command;
 
-use super::{
-    kubeconfig::parse_documents,
-    login::{Credentials, bearer},
-};
-use crate::client::error::ConfigError;
+use super::{Credentials, bearer};
+use crate::client::{connect::kubeconfig::parse_documents, error::ConfigError};
 
 pub(super) async fn run(plugin: &ExecConfig) -> Result<Credentials, ConfigError> {
     let name = plugin.command.as_deref().unwrap_or_default();
