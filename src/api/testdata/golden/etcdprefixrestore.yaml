@@ -29,6 +29,8 @@ status:
     clusterID: 00000000000000ab
     corruptAlarm: true
     verifiedAt: "2026-01-01T00:02:00Z"
+    checkedAt: "2026-01-01T01:01:00Z"
+    missingSince: "2026-01-01T02:01:00Z"
     sparedSince: "2026-01-02T00:00:00Z"
     deletionFailedAt: "2026-02-01T00:00:00Z"
   clusterSpec: {version: 3.6.16}
