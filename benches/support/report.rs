@@ -56,7 +56,8 @@ impl Table {
         for f in &self.figures {
             let ratio = if f.wanted > 0.0 { format!("{:.2}", f.measured / f.wanted) } else { "-".to_owned() };
             let (wanted, measured) = (shown(f.wanted, f.unit), shown(f.measured, f.unit));
-            let over = if f.measured > f.wanted { "  over" } else { "" };
+            let has_target = f.wanted > 0.0 || !matches!(f.unit, Unit::Seconds);
+            let over = if has_target && f.measured > f.wanted { "  over" } else { "" };
             say(&format!("{:<52} {wanted:>9} {measured:>9} {ratio:>6}{over}", f.name));
         }
         for line in &self.notes {

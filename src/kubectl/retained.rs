@@ -50,6 +50,22 @@ pub struct Volume {
     pub created: Option<Timestamp>,
 }
 
+fn is_used_by(
+    claim: &PersistentVolumeClaim,
+    members: &[PartialObjectMeta<EtcdMember>],
+    clusters: &[PartialObjectMeta<EtcdCluster>],
+) -> bool {
+    let has_member = members.iter().any(|member| {
+        member.metadata.namespace == claim.metadata.namespace
+            && names::pvc(&member.name_any()) == claim.name_any()
+    });
+    let has_cluster = clusters.iter().any(|cluster| {
+        cluster.metadata.namespace == claim.metadata.namespace
+            && cluster.metadata.name.as_ref() == claim.labels().get(labels::CLUSTER)
+    });
+    has_member && has_cluster
+}
+
 /// The retained volumes of one cluster or of all, in one namespace or in all.
 pub(crate) async fn find(
     kubernetes: &Kubernetes,
@@ -70,22 +86,23 @@ pub(crate) async fn find(
         return Ok(Vec::new());
     }
     // Listed after the PVCs, because an EtcdMember is created before its PVC.
-    let any = ListParams::default();
-    let (members, clusters) = futures::try_join!(
-        all::<PartialObjectMeta<EtcdMember>>(kubernetes, namespace, &any),
-        all::<PartialObjectMeta<EtcdCluster>>(kubernetes, namespace, &any),
-    )?;
-    let is_used = |claim: &PersistentVolumeClaim| {
-        let has_member = members.iter().any(|member| {
-            member.metadata.namespace == claim.metadata.namespace
-                && names::pvc(&member.name_any()) == claim.name_any()
-        });
-        let has_cluster = clusters.iter().any(|cluster| {
-            cluster.metadata.namespace == claim.metadata.namespace
-                && cluster.metadata.name.as_ref() == claim.labels().get(labels::CLUSTER)
-        });
-        has_member && has_cluster
+    let read = async |members: ListParams, clusters: ListParams| {
+        futures::try_join!(
+            all::<PartialObjectMeta<EtcdMember>>(kubernetes, namespace, &members),
+            all::<PartialObjectMeta<EtcdCluster>>(kubernetes, namespace, &clusters),
+        )
     };
+    // Usually the cluster's own objects use every PVC. Only the full lists show that nothing uses one.
+    if !of_cluster.is_empty() {
+        let own = ListParams::default().labels(&format!("{}{of_cluster}", labels::CLUSTER));
+        let (members, clusters) =
+            read(own, ListParams::default().fields(&format!("metadata.name{of_cluster}"))).await?;
+        if claims.iter().all(|claim| is_used_by(claim, &members, &clusters)) {
+            return Ok(Vec::new());
+        }
+    }
+    let (members, clusters) = read(ListParams::default(), ListParams::default()).await?;
+    let is_used = |claim: &PersistentVolumeClaim| is_used_by(claim, &members, &clusters);
     let is_deleted_cluster = |owner: &OwnerReference| {
         owner.kind == "EtcdCluster" && clusters.iter().all(|it| it.metadata.uid.as_ref() != Some(&owner.uid))
     };
