@@ -2,6 +2,7 @@
 //!
 //! `actors/tests/rules` limits how long the operator may take for each cure, on a virtual clock.
 
+mod bound;
 mod edits;
 mod slow;
 

@@ -23,6 +23,7 @@ struct Acknowledged {
 struct Book {
     acknowledged: Vec<Acknowledged>,
     last_error: Option<String>,
+    last_write: Option<Instant>,
     longest_gap: Duration,
 }
 
@@ -74,6 +75,12 @@ impl Writer {
     /// How many writes were acknowledged so far.
     pub fn count(&self) -> usize {
         self.book.lock().unwrap().acknowledged.len()
+    }
+
+    /// The longest time without an acknowledged write so far, including the time since the last write.
+    pub fn longest_gap(&self) -> Duration {
+        let book = self.book.lock().unwrap();
+        book.longest_gap.max(book.last_write.map(|last| last.elapsed()).unwrap_or_default())
     }
 
     /// The most writes that failed between two acknowledged ones.
@@ -143,7 +150,6 @@ async fn connect(endpoints: &[String]) -> Result<Client, String> {
 
 async fn write(endpoints: Vec<String>, book: Arc<Mutex<Book>>, stop: Arc<tokio::sync::Notify>) {
     let mut client: Option<Client> = None;
-    let mut last = Instant::now();
     for number in 0_u64.. {
         if tokio::time::timeout(PAUSE, stop.notified()).await.is_ok() {
             return;
@@ -165,10 +171,9 @@ async fn write(endpoints: Vec<String>, book: Arc<Mutex<Book>>, stop: Arc<tokio::
         let mut book = book.lock().unwrap();
         match result {
             Ok(revision) => {
-                if !book.acknowledged.is_empty() {
+                if let Some(last) = book.last_write.replace(Instant::now()) {
                     book.longest_gap = book.longest_gap.max(last.elapsed());
                 }
-                last = Instant::now();
                 book.acknowledged.push(Acknowledged { number, key, revision });
             }
             Err(error) => book.last_error = Some(error),

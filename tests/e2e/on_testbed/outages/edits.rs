@@ -15,22 +15,30 @@ use crate::support::rollout::Rollout;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, QUOTA, Scene, resource_quota};
 
-/// Gives each new Pod with the annotation `agent` such a container, in the list `containers` or `initContainers`.
-async fn inject_agent(scene: &Scene, list: &str, fields: &str) -> Mutation {
+/// Which Pods get the agent, by their annotation `agent`.
+#[derive(PartialEq)]
+pub(super) enum Inject {
+    IfAnnotated,
+    UnlessAnnotated,
+}
+
+/// Gives new Pods such a container, in the list `containers` or `initContainers`.
+pub(super) async fn inject_agent(scene: &Scene, when: Inject, list: &str, fields: &str) -> Mutation {
+    let annotated = when == Inject::IfAnnotated;
     let kind = format!("Object.spec.{list}");
     let agent = format!(
         "{kind}{{name: 'agent', image: 'busybox:1', {fields}, securityContext: {kind}.securityContext{{\
          allowPrivilegeEscalation: false, capabilities: {kind}.securityContext.capabilities{{drop: ['ALL']}}}}}}"
     );
     let expression = format!(
-        "!has(object.metadata.annotations) || !('agent' in object.metadata.annotations) ? [] : \
+        "(has(object.metadata.annotations) && 'agent' in object.metadata.annotations) != {annotated} ? [] : \
          (has(object.spec.{list}) ? [] : [JSONPatch{{op: 'add', path: '/spec/{list}', value: []}}]) \
          + [JSONPatch{{op: 'add', path: '/spec/{list}/-', value: {agent}}}]"
     );
     let policy = Mutation::set(&scene.testbed, scene.namespace.name(), &expression).await;
     let mut probe = scene.pods().await.remove(0);
-    probe.metadata =
-        serde_json::from_value(json!({"name": "probe", "annotations": {"agent": "on"}})).unwrap();
+    let annotations = annotated.then(|| json!({"agent": "on"}));
+    probe.metadata = serde_json::from_value(json!({"name": "probe", "annotations": annotations})).unwrap();
     eventually("the policy is in force", LIMIT, async || {
         let dry_run = PostParams { dry_run: true, ..PostParams::default() };
         let pod = scene.api::<Pod>().create(&dry_run, &probe).await.map_err(|e| e.to_string())?;
@@ -44,8 +52,10 @@ async fn inject_agent(scene: &Scene, list: &str, fields: &str) -> Mutation {
 /// Annotates the Pods, which restarts none of them. Then a member loses its Pod.
 async fn evicted_with_an_agent(scene: &Scene, pending_timeout: u32) -> Mutation {
     Watch::form(scene, 3, json!({"updateStrategy": {"pendingTimeoutSeconds": pending_timeout}})).await;
-    let (policy, roll) =
-        (inject_agent(scene, "initContainers", "command: ['false']").await, Rollout::watch(scene).await);
+    let (policy, roll) = (
+        inject_agent(scene, Inject::IfAnnotated, "initContainers", "command: ['false']").await,
+        Rollout::watch(scene).await,
+    );
     scene.edit("db", json!({"spec": {"additionalMetadata": {"annotations": {"agent": "on"}}}})).await;
     for pod in scene.pods().await {
         let is_annotated = |pod: &Pod| pod.annotations().contains_key("agent");
@@ -88,7 +98,7 @@ async fn the_only_member_goes_back_from_a_sidecar_that_is_never_ready() {
     Watch::form(&scene, 1, json!({})).await;
     let fields = "command: ['sh', '-c', 'trap exit TERM; sleep 9999 & wait'], readinessProbe: \
         Object.spec.containers.readinessProbe{exec: Object.spec.containers.readinessProbe.exec{command: ['false']}}";
-    let _policy = inject_agent(&scene, "containers", fields).await;
+    let _policy = inject_agent(&scene, Inject::IfAnnotated, "containers", fields).await;
     let edit = json!({"additionalMetadata": {"annotations": {"agent": "on"}}, "resources": {"requests": {"cpu": "20m"}}});
     scene.edit("db", json!({ "spec": edit })).await;
     rolled_back(&scene, "injected container agent is not Ready", 1).await;

@@ -148,7 +148,7 @@ pub(crate) fn cut(one: &Pod, other: &Pod) -> Partition {
 }
 
 /// Makes this edit while the maintenance window is closed, and waits until the operator holds it back.
-async fn edit_outside_window(scene: &Scene, mut edit: Value) {
+pub(crate) async fn edit_outside_window(scene: &Scene, mut edit: Value) {
     edit["spec"]["updateStrategy"] =
         json!({"maintenanceWindow": {"schedule": due_in(30), "durationMinutes": 15}});
     scene.edit("db", edit).await;
@@ -159,7 +159,7 @@ async fn set_min_ready(scene: &Scene, seconds: u32) {
     scene.edit("db", json!({"spec": {"updateStrategy": {"minReadySeconds": seconds}}})).await;
 }
 
-async fn delete_all_pods(scene: &Scene) {
+pub(crate) async fn delete_all_pods(scene: &Scene) {
     scene.api::<Pod>().delete_collection(&DeleteParams::default(), &ListParams::default()).await.unwrap();
 }
 
