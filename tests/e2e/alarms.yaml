@@ -223,6 +223,7 @@ tests:
   slow::restore_in_place::a_blocked_restore_expires_and_replaces_no_data_until_it_is_asked_for_again: [restore-in-place, RequestExpired, RestoreHeldBack]
   slow::restore_in_place::a_cluster_with_tls_and_a_password_gets_its_keys_and_leases_back_and_a_watcher_must_start_over: [restore-in-place]
   slow::restore_in_place::a_damaged_source_stops_no_member_and_leaves_nothing_when_it_is_withdrawn: [restore-in-place, RestoreHeldBack]
+  slow::restore_in_place::a_pod_that_is_stuck_terminating: [restore-in-place, RequestExpired, RestoreHeldBack, MemberStuck, PeerUnreachable]
   slow::restore_in_place::a_restore_with_the_older_version_undoes_an_upgrade: [restore-in-place]
   slow::restore_in_place::latest_is_not_the_copy_that_the_restore_takes_before_it_has_room_to_read_its_source: [restore-in-place, RestoreHeldBack]
   slow::restore_in_place::stop_first_stops_no_member_while_a_quota_lacks_room_for_the_new_volumes: [restore-in-place, RequestExpired, RestoreHeldBack]

@@ -188,11 +188,11 @@ fn is_auth_enabled(s: &ClusterSituation) -> bool {
 
 /// The first warning gives the reason, and the message has all.
 fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Condition> {
-    let mut all = Vec::from_iter(restore_in_place::expired(record));
-    all.extend(rotation::warnings(s));
+    let mut all = Vec::from_iter(rotation::warnings(s));
     all.extend(mtls_removal::warning(s, &record.mtls));
-    all.extend(record.refused_recovery.iter().map(|r| (Reason::RecoveryRefused, r.why.clone())));
     all.extend(restore_in_place::refused(s).map(|why| (Reason::RestoreRefused, why.to_owned())));
+    all.extend(record.refused_recovery.iter().map(|r| (Reason::RecoveryRefused, r.why.clone())));
+    all.extend(restore_in_place::expired(record));
     all.extend(nospace::pressure(s));
     all.extend(s.cluster.warnings.iter().map(|w| (w.reason, w.message.clone())));
     all.extend(auth::warnings::all(s));

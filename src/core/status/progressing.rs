@@ -38,8 +38,8 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, restore_held_back),
     (ConditionStatus::True, restoring_in_place),
     (ConditionStatus::True, recovering),
-    (ConditionStatus::False, restore_expired),
     (ConditionStatus::False, refused),
+    (ConditionStatus::False, restore_expired),
     (ConditionStatus::True, pre_upgrade_snapshot),
     (ConditionStatus::False, outside_window),
     (ConditionStatus::True, tls_changes),
@@ -96,8 +96,10 @@ fn restoring_in_place(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     ))
 }
 
+/// The field may stay for weeks, so it gives way to every refused edit. SpecWarnings keeps reporting the expiry.
 fn restore_expired(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    restore_in_place::expired(case.record)
+    let is_refused = || held(case).or_else(|| tls_waits(case)).is_some_and(|(reason, _)| reason.is_warning());
+    restore_in_place::expired(case.record).filter(|_| !is_refused())
 }
 
 fn held_for(case: &StatusInput<'_>, reasons: &[Reason]) -> Option<ReasonMessage> {

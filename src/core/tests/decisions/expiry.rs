@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     reason::Reason,
-    record::{Phase, RestoreStage},
+    record::{LastGood, Phase, RestoreStage, Rollback},
     situation::{ClusterSituation, ObservedList},
+    version::EtcdVersion,
     view::{PodFailure, PodView, Presence, Restore, SnapshotState},
 };
 
 use crate::{
     fixtures::*,
-    restore_in_place::{Change, asked, at, next, request, staged},
+    restore_in_place::{Change, asked, at, next, request, staged, terminating},
 };
 
 /// The operator writes the status twice a minute.
@@ -34,11 +35,12 @@ fn restores(s: &mut ClusterSituation, restore: Restore, trouble: Option<PodFailu
 
 #[test]
 fn a_blocked_restore_expires_and_only_another_request_acts() {
-    let cases: [(RestoreStage, Change); 8] = [
+    let cases: [(RestoreStage, Change); 9] = [
         (RestoreStage::Preparing, |s| s.staged = None),
         (RestoreStage::Preparing, |s| {
             restores(s, Restore::Waiting, Some(PodFailure::Unschedulable("".into())))
         }),
+        (RestoreStage::Preparing, |s| s.members[2] = terminating(2)),
         (RestoreStage::Preparing, |s| s.cluster.paused = true),
         (RestoreStage::Preparing, |s| s.cluster.replicas = 0),
         (RestoreStage::Saving, |s| request(s).snapshot = Some(SnapshotState::Running(None))),
@@ -127,4 +129,58 @@ fn a_recovery_whose_pods_do_not_end_is_cancelled_and_refused() {
     s.cluster.recover_from = Some("m0 again".into());
     pass(&mut s, 1);
     assert_eq!(phase(&s), Phase::Rewriting);
+}
+
+fn expired() -> ClusterSituation {
+    let mut s = asked();
+    pass(&mut s, 15);
+    assert_eq!(report(&s).progressing.reason, Reason::RequestExpired);
+    s
+}
+
+#[test]
+fn an_expired_restore_hides_no_later_refusal_or_rollback() {
+    let cases: [(Reason, Change); 3] = [
+        (Reason::VersionStepRefused, |s| s.cluster.blueprint.version = Some(EtcdVersion::new(3, 9, 0))),
+        (Reason::QuotaChangeRefused, |s| (s.cluster.has_quota, s.cluster.blueprint.quota) = (true, 1)),
+        (Reason::RolledBack, |s| {
+            s.cluster.blueprint.pod = "fits no node".into();
+            let rollback = Some(Rollback {
+                generation: s.cluster.generation,
+                revision: None,
+                keeps_metadata: false,
+                restart: None,
+                member: "m1".into(),
+                why: "no node".into(),
+            });
+            s.cluster.recorded.last_good =
+                Some(Box::new(LastGood { rollback, ..LastGood::of(blueprint(), 3) }));
+        }),
+    ];
+    for (reason, edit) in cases {
+        let mut s = expired();
+        edit(&mut s);
+        assert_eq!((report(&s).progressing.reason, has_expired(&s)), (reason, true));
+    }
+}
+
+#[test]
+fn an_expired_request_of_one_kind_does_not_hide_the_refusal_of_the_other_kind() {
+    let mut s = expired();
+    s.cluster.recover_from = Some("m0".into());
+    let warning = report(&s).spec_warnings.unwrap();
+    assert!(
+        warning.reason == Reason::RecoveryRefused && warning.message.contains("has expired"),
+        "{warning:?}"
+    );
+
+    let mut s = asked();
+    (s.cluster.recover_from, s.cluster.recover_from_made) = (Some("m0".into()), Some(NOW));
+    s.now = NOW + Duration::from_secs(3_600);
+    request(&mut s).replaces = None;
+    let warning = report(&s).spec_warnings.unwrap();
+    assert!(
+        warning.reason == Reason::RestoreRefused && warning.message.contains("has expired"),
+        "{warning:?}"
+    );
 }

@@ -5,6 +5,7 @@ use etcd_operator_core::{
     condition::ConditionStatus,
     ids::ClusterId,
     member,
+    nodes::NodeView,
     reason::Reason,
     record::{LastGood, Phase, Recovery, RestoreStage, Rollback},
     revision,
@@ -416,6 +417,63 @@ fn a_cluster_that_serves_is_not_stopped_while_the_pod_of_a_member_may_never_end(
         s.members = vec![dead(0), dead(1), dead(2)];
         assert_ne!(next(&s), Some(stage));
     }
+}
+
+/// A voter whose Pod has been Terminating since `NOW`. Its etcd has exited.
+pub(crate) fn terminating(n: u64) -> MemberFacts {
+    let pod = Presence::Present(PodView { deleting: true, ended: true, ..idle_pod(n) });
+    MemberFacts { pod, no_progress_since: Some(NOW), ..dead(n) }
+}
+
+#[test]
+fn a_cluster_that_serves_is_not_stopped_beside_a_terminating_pod_or_a_node_that_is_down() {
+    let cases: [(&str, Change); 3] = [
+        ("Pod m2 is Terminating", |s| s.members[2] = terminating(2)),
+        ("Pod m2 is Terminating", |s| {
+            s.members[2].pod = Presence::Present(PodView { deleting: true, ..pod(2) })
+        }),
+        ("Pod m2 cannot stop", |s| {
+            let node = NodeView {
+                name: "node".into(),
+                zone: None,
+                unschedulable: false,
+                down: true,
+                deleted: false,
+            };
+            s.nodes.of_members.insert(voter(2).member.uid, node);
+        }),
+    ];
+    for stage in [RestoreStage::Preparing, RestoreStage::Saving] {
+        for (cause, change) in cases {
+            let mut s = at(stage);
+            change(&mut s);
+            let said = report(&s).progressing;
+            assert_eq!((next(&s), said.reason), (Some(stage), Reason::RestoreHeldBack));
+            assert!(said.message.contains(cause) && said.message.contains("delete its Node"), "{said:?}");
+        }
+    }
+}
+
+#[test]
+fn a_pod_that_gets_stuck_after_the_others_have_stopped_ends_the_restore_if_they_have_a_quorum() {
+    let mut s = at(RestoreStage::Fencing);
+    s.members[2] = terminating(2);
+    assert_eq!(next(&s), Some(RestoreStage::Fencing), "the Pod is within its grace period");
+    s.now = LATER;
+    let others_cannot_serve: [Change; 2] =
+        [|s| s.members[1] = terminating(1), |s| s.members[1].pvc = Presence::Absent];
+    for change in others_cannot_serve {
+        let mut s = s.clone();
+        change(&mut s);
+        assert_eq!(next(&s), Some(RestoreStage::Fencing));
+    }
+
+    s.cluster.recorded = report(&s).record;
+    assert_eq!((role(&s, &"m0".into()), role(&s, &"m8".into())), (None, Some(RecoveryRole::Discarded)));
+    s.staged = None;
+    let said = report(&s).progressing;
+    assert_eq!((next(&s), said.reason), (Some(RestoreStage::Cancelled), Reason::RequestExpired));
+    assert!(said.message.contains("Pod m2 is Terminating"), "{said:?}");
 }
 
 #[test]

@@ -26,6 +26,8 @@ pub(super) enum Progress {
     Works,
     /// It waits for this cause to end.
     Blocked(String),
+    /// Waiting for this cause would prolong an outage that the request has begun, so it expires at once.
+    Fails(String),
 }
 
 /// How long a request may be blocked in a cluster with this `progressDeadlineSeconds`.
@@ -64,6 +66,7 @@ pub(super) fn record(
         Progress::Advanced => request.blocked_since = None,
         // An attempt that runs may fail like the last one, so it only suspends the expiry.
         Progress::Runs(_) | Progress::Works => {}
+        Progress::Fails(why) => request.expired = Some(why),
         Progress::Blocked(why) => {
             let since = request.blocked_since.map_or(now, |since| since.min(now));
             let patience = patience(s.cluster.progress_deadline_seconds);

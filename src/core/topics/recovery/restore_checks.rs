@@ -1,11 +1,14 @@
 //! What keeps a restore in place from going on, and whether it may stop the old members.
 
+use std::time::Duration;
+
 use super::{expiry::Progress, from_snapshot};
 use crate::{
     api::exceeds_quota,
     certificates::Port,
-    evidence::lost_copy,
+    evidence::{lost_copy, placement},
     ids::MemberName,
+    lost::lost_volume,
     record::{InPlace, RestoreStage},
     running::has_ended,
     situation::{ClusterSituation, MemberFacts},
@@ -13,6 +16,9 @@ use crate::{
     view::{PodFailure, PodView, Presence, Restore, SnapshotState},
     volume::provisioning_left,
 };
+
+/// How long an old Pod may be Terminating while the restore keeps the other members stopped: twice its grace period.
+const TERMINATION: Duration = Duration::from_secs(60);
 
 /// The members that may have a Pod.
 pub(super) fn with_pods(s: &ClusterSituation) -> Vec<&str> {
@@ -34,6 +40,14 @@ enum LaterObstacle<'a> {
         "member {0} does not answer, so its Pod may never stop. If its node is down, make sure that the machine is off, then delete its Node"
     )]
     SilentMember(&'a MemberName),
+    #[error(
+        "Pod {0} is Terminating, and the new member cannot start until that Pod is gone. If its node is down, make sure that the machine is off, then delete its Node. Otherwise check the Pod's finalizers"
+    )]
+    TerminatingPod(&'a MemberName),
+    #[error(
+        "Pod {0} cannot stop, because its node is not Ready. Bring the node back, or make sure that the machine is off, then delete its Node"
+    )]
+    NodeDown(&'a MemberName),
     #[error("the new member cannot start without Secret {0}")]
     SecretLost(&'a str),
     #[error("the new member cannot start without the key of options.jwt")]
@@ -43,9 +57,8 @@ enum LaterObstacle<'a> {
 /// None for a cluster that does not serve, because it has nothing to lose.
 fn later_obstacle(s: &ClusterSituation) -> Option<LaterObstacle<'_>> {
     let staged = s.staged.as_ref().filter(|_| s.serving() > 0)?;
-    let hangs = |pod: &PodView| !has_ended(pod) && (pod.deleting || (pod.started && !pod.crashes()));
-    if let Some(m) = s.members.iter().find(|m| m.probe.is_silent() && m.pod.present().is_some_and(hangs)) {
-        return Some(LaterObstacle::SilentMember(&m.member.name));
+    if let Some(obstacle) = s.members.iter().find_map(|m| pod_obstacle(s, m)) {
+        return Some(obstacle);
     }
     let lost = Port::ALL.iter().find_map(|port| {
         let (view, secret) = (s.cluster.tls.port(*port)?, staged.member.blueprint.tls.port(*port));
@@ -53,6 +66,32 @@ fn later_obstacle(s: &ClusterSituation) -> Option<LaterObstacle<'_>> {
     });
     lost.map(|secret| LaterObstacle::SecretLost(secret))
         .or_else(|| lost_copy::lacks_jwt_key(s).then_some(LaterObstacle::JwtKeyMissing))
+}
+
+/// Why this old member's Pod may never be gone.
+fn pod_obstacle<'a>(s: &ClusterSituation, m: &'a MemberFacts) -> Option<LaterObstacle<'a>> {
+    let (name, pod) = (&m.member.name, m.pod.present()?);
+    let is_node_down =
+        placement::node(s, m).is_some_and(|node| node.down && pod.node.as_ref() == Some(&node.name));
+    if pod.deleting {
+        Some(LaterObstacle::TerminatingPod(name))
+    } else if is_node_down && !pod.ended {
+        Some(LaterObstacle::NodeDown(name))
+    } else {
+        let should_answer = !has_ended(pod) && pod.started && !pod.crashes();
+        (should_answer && m.probe.is_silent()).then_some(LaterObstacle::SilentMember(name))
+    }
+}
+
+/// An old member whose Pod is stuck Terminating, while the stopped members could form a quorum without that member. Only in
+/// the stage in which the new member's etcd has never run.
+fn needless_outage<'a>(s: &'a ClusterSituation, r: &InPlace) -> Option<&'a MemberName> {
+    let is_terminating = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.deleting);
+    let is_stuck = |m: &MemberFacts| {
+        is_terminating(m) && m.no_progress_since.is_some_and(|since| s.now.since(since) >= TERMINATION)
+    };
+    let stuck = s.members.iter().find(|m| r.stage == RestoreStage::Fencing && is_stuck(m))?;
+    s.is_quorum(|m| !is_terminating(m) && lost_volume(m).is_none()).then_some(&stuck.member.name)
 }
 
 /// Whether the restore Pod cannot run for lack of something that the old Pods take.
@@ -126,6 +165,10 @@ fn has_advanced(s: &ClusterSituation, r: &InPlace) -> bool {
 
 /// A process that runs may take any time. Without one, a problem blocks the restore, and so does a long silence.
 pub(super) fn progress(s: &ClusterSituation, r: &InPlace, step: impl FnOnce() -> String) -> Progress {
+    if let Some(name) = needless_outage(s, r) {
+        let obstacle = LaterObstacle::TerminatingPod(name);
+        return Progress::Fails(format!("it kept a quorum of the old members stopped. Cause: {obstacle}"));
+    }
     if has_advanced(s, r) {
         return Progress::Advanced;
     }

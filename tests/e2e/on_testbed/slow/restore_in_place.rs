@@ -1,15 +1,20 @@
 //! Restore in place: a snapshot replaces the data of a running cluster, and a corrupt snapshot changes nothing.
 
+use std::time::Duration;
+
 use etcd_operator_api::{EtcdCluster, EtcdMember, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
 use etcd_operator_testbed::{ObjectStore, eventually, object};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use kube::ResourceExt as _;
-use kube::api::{DeleteParams, PostParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::auth::{wish, with_root};
 use crate::backup::complete;
+use crate::outages::{followers, writable};
 use crate::support::converged::{converged, message, wait_condition_within};
+use crate::support::rollout::Rollout;
+use crate::support::writer::Writer;
 use crate::support::{LIMIT, SETTLE, Scene, etcd, resource_quota, snapshots, spec, tls};
 
 const ROOT: &str = "--user=root:passw0rd";
@@ -205,6 +210,52 @@ async fn stop_first_stops_no_member_while_a_quota_lacks_room_for_the_new_volumes
         assert_eq!(converged(&scene, "db", 2, LIMIT).await.status_or_default().cluster_id, id);
         quotas.delete("q", &DeleteParams::default()).await.unwrap();
     }
+    scene.finish().await;
+}
+
+/// With a finalizer, a deleted Pod stays Terminating, as on a dead node.
+async fn set_finalizers(scene: &Scene, pod: &str, finalizers: &[&str]) {
+    let patch = Patch::Merge(json!({"metadata": {"finalizers": finalizers}}));
+    scene.api::<Pod>().patch(pod, &PatchParams::default(), &patch).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_pod_that_is_stuck_terminating_does_not_keep_the_old_members_from_serving() {
+    let (scene, store) = begin("in-place-stuck").await;
+    scene.cluster("db", 3).await;
+    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+    save(&scene, &store).await;
+    let (writer, roll) = (Writer::start(&scene, "db").await, Rollout::watch_cluster(&scene, "db").await);
+    let followers = followers(&scene).await;
+    let [early, late] = [0, 1].map(|n| followers[n].name_any());
+    for pod in [&early, &late] {
+        set_finalizers(&scene, pod, &["example.com/stuck"]).await;
+    }
+
+    // One Pod is stuck before the request.
+    scene.api::<Pod>().delete(&early, &DeleteParams::default()).await.unwrap();
+    let has_ended = |pod: &Pod| json!(pod.status)["phase"] != "Running";
+    scene.wait_within(&early, "its etcd has exited", LIMIT, has_ended).await;
+    let request = json!({"clusterID": id, "source": snapshots::source(&store, "one"), "skipSnapshot": true});
+    scene.edit("db", json!({"spec": {"restoreInPlace": request}})).await;
+    wait_condition_within(&scene, "db", [conditions::PROGRESSING, "False", "RestoreHeldBack", &early], LIMIT)
+        .await;
+    let is_restored =
+        |db: &EtcdCluster| db.status_or_default().restore_in_place.is_some_and(|r| r.restored.is_some());
+    scene.wait_within("db", "the new member has its data", LIMIT, is_restored).await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!(roll.restarted(), [early.as_str()]);
+    println!("beside the first Pod, the longest time without writes was {:?}", writer.longest_gap());
+
+    // The restore goes on, and the other Pod gets stuck when the members stop.
+    set_finalizers(&scene, &early, &[]).await;
+    reaches(&scene, RestoreInPlacePhase::Fencing).await;
+    wait_condition_within(&scene, "db", [conditions::STALLED, "True", "RequestExpired", &late], LIMIT).await;
+    writable(&scene).await;
+    set_finalizers(&scene, &late, &[]).await;
+    scene.edit("db", json!({"spec": {"restoreInPlace": null}})).await;
+    assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
+    println!("beside the second Pod, it was {:?}", writer.finish(&scene).await);
     scene.finish().await;
 }
 
