@@ -17,7 +17,7 @@ use crate::{
         membership::{adoption, bootstrap, pause, replacement, scale_down, scale_up, waiting},
         recovery::{quorum_loss, restore_in_place},
         resources::{owned_objects, pdb},
-        rollout::{budget, downgrade, log_padding, plan, rollback, volume_replacement},
+        rollout::{budget, downgrade, log_padding, plan, rollback, upgrade, volume_replacement},
         rollout_limit, spread,
         tls::{cert_manager, revocation, rotation, self_signed, transition},
     },
@@ -120,7 +120,8 @@ pub fn decide(s: &ClusterSituation) -> ClusterDecision {
 /// Like [`decide`], without new waiting members, labels, annotations and what only clients need. The status reports only this.
 pub(crate) fn next(s: &ClusterSituation) -> ClusterDecision {
     let checks = if s.is_formed() { FORMED } else { FORMING };
-    ALWAYS.iter().chain(checks).find_map(|check| check(s)).unwrap_or(ClusterDecision::Settled)
+    let decision = ALWAYS.iter().chain(checks).find_map(|check| check(s)).unwrap_or(ClusterDecision::Settled);
+    upgrade::require_recent_snapshot(s, decision)
 }
 
 fn deleted(s: &ClusterSituation) -> Option<ClusterDecision> {

@@ -258,6 +258,7 @@ tests:
   upgrades::a_confirmed_downgrade_outlives_its_operator_and_the_replacement_of_a_member: [VersionStepRefused, WalExceedsStorage]
   upgrades::no_member_gets_a_new_version_before_the_snapshot_is_stored_whatever_keeps_that_waiting: [PodUnschedulable, UpgradeHeldBack, WalExceedsStorage]
   upgrades::slow::a_version_that_cannot_be_pulled_stops_at_the_first_member_and_is_taken_back: [ImagePullFailed, RolledBack]
+  upgrades::slow::an_upgrade_that_is_held_after_its_snapshot: [DeadlineExceeded, WalExceedsStorage]
   upgrades::slow::an_upgrade_that_outlives_its_operator_is_ended_by_the_next_one: [WalExceedsStorage]
   "volumes::": [member-down]
   volumes::a_member_keeps_its_quota_through_a_shrink_that_is_reverted: [QuotaExceedsStorage]

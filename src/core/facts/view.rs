@@ -150,6 +150,8 @@ pub struct PreUpgradeSnapshot {
     pub name: Option<String>,
     /// Current phase.
     pub state: SnapshotState,
+    /// When it was stored, by the node's clock. None until then.
+    pub stored_at: Option<Time>,
 }
 
 /// A request to replace the data of a cluster by a snapshot.

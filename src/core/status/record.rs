@@ -59,7 +59,7 @@ pub(super) fn record(
     (record.recovery, record.refused_recovery) = quorum_loss::records(s);
     record.recovered = record.last_recovered().or(s.cluster.recorded.last_recovered());
     restore_in_place::advance(s, &mut record);
-    record.upgrade_waits_since = upgrade::waits_since(s);
+    record.upgrade_waits_since = upgrade::waits_since(s, next);
     record.auth_pending = enabling::is_pending(s);
     (record.clients, record.password_only) = (clients::record(s), clients::password_only(s));
     record.voter_move = spread::record(s, next);

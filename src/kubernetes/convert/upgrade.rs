@@ -4,7 +4,7 @@ use etcd_operator_api::{EtcdCluster, EtcdSnapshot, SnapshotBefore, names};
 use etcd_operator_core::view::{PreUpgradeSnapshot, SnapshotState};
 use kube::ResourceExt;
 
-use crate::convert::{restore_in_place, snapshot};
+use crate::convert::{restore_in_place, snapshot, time::from_api};
 
 /// Name of the EtcdSnapshot that a change of version waits for.
 pub(crate) fn snapshot_name(cluster: &EtcdCluster) -> Option<String> {
@@ -17,13 +17,15 @@ pub(crate) fn awaited(cluster: &EtcdCluster) -> Option<(String, &SnapshotBefore)
     restore_in_place::saves(cluster).or_else(|| snapshot_name(cluster).zip(cluster.spec.snapshot_before()))
 }
 
-/// The snapshot that comes before the change of version. None if the spec asks for none or changes no version.
+/// The snapshot that comes before the change of version. None if the spec asks for none.
 pub(crate) fn view(cluster: &EtcdCluster, snapshot: Option<&EtcdSnapshot>) -> Option<PreUpgradeSnapshot> {
     cluster.spec.snapshot_before()?;
-    let observed = cluster.status.as_ref()?.observed.as_ref()?;
-    (observed.version != cluster.spec.version).then(|| PreUpgradeSnapshot {
+    Some(PreUpgradeSnapshot {
         name: snapshot_name(cluster),
         state: snapshot.map_or(SnapshotState::Running(None), snapshot::progress),
+        stored_at: snapshot
+            .and_then(|snapshot| snapshot.status.as_ref()?.completed_at.as_ref())
+            .map(from_api),
     })
 }
 

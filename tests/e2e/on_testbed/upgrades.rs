@@ -164,7 +164,50 @@ mod smoke {
 }
 
 mod slow {
+    use etcd_operator_api::EtcdCluster;
+
     use super::*;
+    use crate::support::snapshots;
+
+    #[tokio::test]
+    async fn an_upgrade_that_is_held_after_its_snapshot_takes_one_more_before_the_first_member() {
+        let mut scene = Scene::without_operator("saved-again").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        scene.create(&spec::to_upgrade("db", 3, VERSION)).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let roll = Rollout::watch(&scene).await;
+
+        // The first restart waits for `minReadySeconds` of the other members.
+        let place = json!({"destination": snapshots::location(&store, "before")});
+        let strategy = json!({"snapshotBefore": place, "minReadySeconds": 1800});
+        let spec = json!({"version": "3.7.3", "progressDeadlineSeconds": 60, "updateStrategy": strategy});
+        scene.edit("db", json!({ "spec": spec })).await;
+        let is_old = |db: &EtcdCluster| {
+            let status = json!(db.status);
+            status["observed"]["version"] == "3.7.3" && status["upgradeWaitsSince"].is_null()
+        };
+        scene.wait_within("db", "the snapshot is no longer recent", LIMIT, is_old).await;
+        tokio::time::sleep(Duration::from_secs(40)).await;
+        scene
+            .already_all("one snapshot while the rollout is held", |all: &[EtcdSnapshot]| all.len() == 1)
+            .await;
+        assert_eq!(roll.restarted(), Vec::<String>::new());
+
+        scene
+            .edit(
+                "db",
+                json!({"spec": {"progressDeadlineSeconds": 600, "updateStrategy": {"minReadySeconds": 1}}}),
+            )
+            .await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.3")));
+        let is_of_old_version =
+            |snapshot: &EtcdSnapshot| json!(snapshot.status)["artifact"]["etcdVersion"] == VERSION;
+        let are_two = |all: &[EtcdSnapshot]| all.len() == 2 && all.iter().all(is_of_old_version);
+        scene.already_all("two snapshots of the old version", are_two).await;
+        scene.finish().await;
+    }
 
     // The operator is away while two versions run side by side.
     #[tokio::test]

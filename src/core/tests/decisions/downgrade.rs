@@ -129,7 +129,11 @@ fn no_confirmation_allows_two_minors_or_a_patch_that_cannot_run_beside_the_newer
 #[test]
 fn the_snapshot_comes_before_the_downgrade() {
     let mut s = asked(&[0, 1, 2].map(untouched));
-    let save = PreUpgradeSnapshot { name: Some("snapshot".into()), state: SnapshotState::Running(None) };
+    let save = PreUpgradeSnapshot {
+        name: Some("snapshot".into()),
+        state: SnapshotState::Running(None),
+        stored_at: None,
+    };
     s.cluster.pre_upgrade_snapshot = Some(save.clone());
     assert_eq!((target(&s), decide(&s)), (NEW, ClusterDecision::Settled));
     s.cluster.pre_upgrade_snapshot = Some(PreUpgradeSnapshot { state: SnapshotState::Stored, ..save });

@@ -1,8 +1,18 @@
 //! The snapshot before a change of version: what waits for it, and what does not.
 
+use std::time::Duration;
+
 use etcd_operator_core::{
-    action::ClusterDecision, condition::ConditionStatus, reason::Reason, situation::*, spec::*, time::Time,
-    version::EtcdVersion, view::*,
+    action::{ClusterAction, ClusterDecision, Wait},
+    condition::ConditionStatus,
+    reason::Reason,
+    record::LastGood,
+    situation::*,
+    spec::*,
+    time::Time,
+    version::EtcdVersion,
+    view::*,
+    window::MaintenanceWindow,
 };
 
 use crate::fixtures::*;
@@ -30,7 +40,8 @@ fn upgraded(state: SnapshotState) -> ClusterSituation {
 fn upgraded_from(state: SnapshotState, members: Vec<MemberFacts>) -> ClusterSituation {
     let mut s = cluster(4, members);
     let old = Target { replicas: 3, blueprint: of(OLD) };
-    s.cluster.pre_upgrade_snapshot = Some(PreUpgradeSnapshot { name: Some("snapshot".into()), state });
+    s.cluster.pre_upgrade_snapshot =
+        Some(PreUpgradeSnapshot { name: Some("snapshot".into()), state, stored_at: None });
     s.cluster.recorded.target = Some(old);
     s.cluster.recorded.upgrade_waits_since = Some(SINCE);
     s
@@ -59,7 +70,7 @@ fn a_stored_snapshot_counts_until_a_member_has_the_version_or_the_deadline_has_p
         crate::steps::pod_of(&mut s.members[2]).ready = !probe.is_silent();
         s.members[2].probe = probe;
         assert_eq!(report(&s).record.upgrade_waits_since, Some(SINCE));
-        let late = SINCE + std::time::Duration::from_secs(s.cluster.progress_deadline_seconds);
+        let late = SINCE + Duration::from_secs(s.cluster.progress_deadline_seconds);
         assert_eq!(report(&ClusterSituation { now: late, ..s.clone() }).record.upgrade_waits_since, None);
         s.members[1].member.blueprint = blueprint();
         assert_eq!(report(&s).record.upgrade_waits_since, None);
@@ -138,4 +149,121 @@ fn members_that_another_operator_has_left_on_other_versions_do_not_count_as_an_u
     s.cluster.recorded.drift = Some(Drift::Accepted);
     s.members[2] = runs(2, EtcdVersion::new(3, 5, 33));
     assert_eq!(report(&s).record.target.unwrap().blueprint.version, Some(OLD));
+}
+
+const PATCH: EtcdVersion = EtcdVersion::new(3, 6, 15);
+const WEEK: Duration = Duration::from_secs(7 * 86_400);
+
+/// Writes the status. The name of the snapshot follows the record, and a new name has no stored snapshot.
+fn write_status(s: &mut ClusterSituation) {
+    let before = s.cluster.recorded.upgrade_waits_since;
+    s.cluster.recorded = report(s).record;
+    let since = s.cluster.recorded.upgrade_waits_since;
+    if since != before {
+        let (name, state) = (since.map(|since| format!("{since:?}")), SnapshotState::Running(None));
+        s.cluster.pre_upgrade_snapshot = Some(PreUpgradeSnapshot { name, state, stored_at: None });
+    }
+}
+
+fn snapshot(s: &mut ClusterSituation) -> &mut PreUpgradeSnapshot {
+    s.cluster.pre_upgrade_snapshot.as_mut().unwrap()
+}
+
+fn target_version(s: &ClusterSituation) -> Option<EtcdVersion> {
+    s.cluster.recorded.target.as_ref().unwrap().blueprint.version
+}
+
+fn updates(s: &ClusterSituation) -> bool {
+    matches!(decide(s), ClusterDecision::Act(ClusterAction::UpdateMember { .. }))
+}
+
+/// The snapshot is stored and the target has the version, but no member has been updated.
+fn accepted() -> ClusterSituation {
+    let mut s = cluster(3, (0..3).map(|n| runs(n, PATCH)).collect());
+    s.cluster.recorded.target = Some(Target { replicas: 3, blueprint: of(PATCH) });
+    s.cluster.recorded.upgrade_waits_since = Some(SINCE);
+    s.cluster.pre_upgrade_snapshot = upgraded(SnapshotState::Stored).cluster.pre_upgrade_snapshot;
+    write_status(&mut s);
+    assert!(target_version(&s) == blueprint().version && updates(&s), "{:?}", decide(&s));
+    s
+}
+
+#[test]
+fn a_held_upgrade_takes_one_more_snapshot_when_it_can_begin_and_none_before() {
+    let holds: [fn(&mut ClusterSituation, bool); 3] = [
+        |s, holds| s.rollout_held = holds,
+        |s, holds| {
+            s.members[1] =
+                MemberFacts { probe: if holds { silent() } else { voter(1).probe }, ..runs(1, PATCH) }
+        },
+        |s, holds| {
+            s.window =
+                if holds { MaintenanceWindow::Invalid("never".into()) } else { MaintenanceWindow::Open }
+        },
+    ];
+    for (n, hold) in holds.into_iter().enumerate() {
+        let mut s = accepted();
+        hold(&mut s, true);
+        for _ in 0..3 {
+            s.now = s.now + WEEK;
+            write_status(&mut s);
+            assert_eq!(s.cluster.recorded.upgrade_waits_since, None, "hold {n}");
+        }
+        hold(&mut s, false);
+        assert!(!updates(&s), "hold {n}");
+        write_status(&mut s);
+        assert_eq!(report(&s).progressing.reason, Reason::SnapshotBeforeUpgrade, "hold {n}");
+        write_status(&mut s);
+        assert_eq!((s.cluster.recorded.upgrade_waits_since, updates(&s)), (Some(s.now), false), "hold {n}");
+        assert_eq!(target_version(&s), blueprint().version, "the rollout keeps its turn");
+
+        // However long the snapshot has taken.
+        s.now = s.now + WEEK;
+        (snapshot(&mut s).state, snapshot(&mut s).stored_at) = (SnapshotState::Stored, Some(s.now));
+        write_status(&mut s);
+        assert!(updates(&s), "hold {n}: {:?}", decide(&s));
+    }
+}
+
+#[test]
+fn an_old_snapshot_keeps_the_version_from_a_new_member_too_and_holds_no_upgrade_that_has_begun() {
+    let mut s = accepted();
+    s.now = s.now + WEEK;
+    let mut begun = s.clone();
+    begun.members[1] = runs(1, blueprint().version.unwrap());
+    assert!(updates(&begun));
+    (s.cluster.replicas, s.cluster.recorded.target.as_mut().unwrap().replicas) = (4, 4);
+    s.pdb = upgraded(SnapshotState::Stored).pdb;
+    assert_eq!(decide(&s), ClusterDecision::Wait(Wait::Other(Reason::SnapshotBeforeUpgrade)));
+    s.now = NOW;
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
+}
+
+#[test]
+fn repairs_get_the_old_version_while_the_second_snapshot_fails_or_a_voter_is_down() {
+    let troubles: [fn(&mut ClusterSituation); 2] = [
+        |s| snapshot(s).state = SnapshotState::Failed("no bucket".into()),
+        |s| s.members[1] = MemberFacts { probe: silent(), pod: dead(1).pod, ..runs(1, PATCH) },
+    ];
+    for trouble in troubles {
+        let mut s = accepted();
+        s.now = s.now + WEEK;
+        write_status(&mut s);
+        trouble(&mut s);
+        for _ in 0..2 {
+            write_status(&mut s);
+            assert_eq!(
+                (target_version(&s), s.cluster.recorded.upgrade_waits_since),
+                (Some(PATCH), Some(s.now))
+            );
+        }
+    }
+}
+
+#[test]
+fn the_way_back_to_the_last_good_version_waits_for_no_snapshot() {
+    let mut s = accepted();
+    s.now = s.now + WEEK;
+    s.cluster.recorded.last_good = Some(Box::new(LastGood::of(blueprint(), 3)));
+    assert!(updates(&s), "{:?}", decide(&s));
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::{
+    action::{ClusterAction, ClusterDecision, Part, Wait},
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
     ids::MemberName,
@@ -24,6 +25,11 @@ pub const SAFE_FOR_3_6: EtcdVersion = EtcdVersion::new(3, 5, 26);
 /// The oldest release of each minor that may run beside the next minor, by etcd's upgrade guides.
 const MIN_PATCHES: [EtcdVersion; 2] = [EtcdVersion::new(3, 5, 32), EtcdVersion::new(3, 6, 11)];
 
+/// The shortest time for which a stored snapshot is recent. The first update follows a snapshot within a few reconciles.
+const ALWAYS_RECENT: Duration = Duration::from_secs(60);
+
+const WAIT_FOR_SNAPSHOT: ClusterDecision = ClusterDecision::Wait(Wait::Other(Reason::SnapshotBeforeUpgrade));
+
 /// The oldest release that may run beside the next minor, if `version` is older.
 fn min_patch(version: EtcdVersion) -> Option<EtcdVersion> {
     MIN_PATCHES.into_iter().find(|least| least.minor == version.minor && version < *least)
@@ -36,7 +42,7 @@ fn running(m: &MemberFacts) -> Option<EtcdVersion> {
 
 /// Gives `next` its version. Returns why that differs from the spec.
 pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
-    let recorded = s.target()?.version;
+    let recorded = version_without_snapshot(s).or(s.target()?.version);
     if let Some((good, rollback)) = s.rollback() {
         next.version = way_back(s, good, Some(&rollback.member));
         return None;
@@ -233,10 +239,62 @@ fn is_upgrading(m: &MemberFacts, version: EtcdVersion) -> bool {
     m.member.blueprint.version != Some(version) || (ran_another && !m.probe.serves() && is_up_to_date(m))
 }
 
+/// The version that every member has and runs, while the target has another. None on the way back to the last good version.
+fn version_before_target(s: &ClusterSituation) -> Option<EtcdVersion> {
+    let good = s.cluster.recorded.last_good.as_ref().and_then(|good| good.blueprint.version);
+    let target = s.followed().filter(|target| target.version != good)?.version;
+    let has = s.members.first()?.member.blueprint.version;
+    let is_untouched = |m: &MemberFacts| m.member.blueprint.version == has && running(m) == has;
+    has.filter(|_| has != target && s.members.iter().all(is_untouched))
+}
+
+fn is_stored(save: &PreUpgradeSnapshot) -> bool {
+    save.name.is_some() && save.state == SnapshotState::Stored
+}
+
+/// Whether the snapshot was asked for or stored within `progressDeadlineSeconds`. The time that a large snapshot takes does not
+/// count, or no snapshot would ever be recent.
+fn is_recent(s: &ClusterSituation) -> bool {
+    let stored_at = s.cluster.pre_upgrade_snapshot.as_ref().and_then(|save| save.stored_at);
+    let limit = Duration::from_secs(s.cluster.progress_deadline_seconds).max(ALWAYS_RECENT);
+    s.cluster.recorded.upgrade_waits_since.max(stored_at).is_some_and(|at| s.now.since(at) < limit)
+}
+
+/// Replaces a decision that would give the first member the target's version without a recent snapshot. Only this wait asks
+/// for another snapshot, so a rollout that is held takes none.
+pub(crate) fn require_recent_snapshot(s: &ClusterSituation, decision: ClusterDecision) -> ClusterDecision {
+    let gives_version = matches!(
+        decision,
+        ClusterDecision::Act(
+            ClusterAction::UpdateMember { part: Part::Pod, .. }
+                | ClusterAction::CreateMember { .. }
+                | ClusterAction::AdmitMember { .. }
+        )
+    );
+    let lacks_snapshot =
+        s.cluster.pre_upgrade_snapshot.as_ref().is_some_and(|save| !(is_stored(save) && is_recent(s)));
+    if gives_version && lacks_snapshot && version_before_target(s).is_some() {
+        WAIT_FOR_SNAPSHOT
+    } else {
+        decision
+    }
+}
+
+/// The version that the target goes back to, so that repairs and other edits do not wait for another snapshot. While that
+/// snapshot goes well, the target keeps the new version, and with it the padding and the turn in the rollout queue.
+fn version_without_snapshot(s: &ClusterSituation) -> Option<EtcdVersion> {
+    let save =
+        s.cluster.pre_upgrade_snapshot.as_ref().filter(|save| save.name.is_some() && !is_stored(save))?;
+    let goes_well =
+        save.state == SnapshotState::Running(None) && !is_overdue(s) && all_serve(s) != Some(false);
+    version_before_target(s).filter(|_| !goes_well)
+}
+
 /// The version change that waits for a snapshot, from and to. None if there is none, or if a change is under way.
 fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, EtcdVersion)> {
     let save = s.cluster.pre_upgrade_snapshot.as_ref()?;
-    let (from, to) = (s.target()?.version?, s.cluster.blueprint.version?);
+    let before_another_snapshot = version_before_target(s).filter(|_| save.name.is_some());
+    let (from, to) = (before_another_snapshot.or(s.target()?.version)?, s.cluster.blueprint.version?);
     // Mixed versions that another operator has left are no change under way.
     let under_way = s.followed().is_some() && s.staying().any(|m| is_upgrading(m, from));
     let is_held = || {
@@ -245,8 +303,7 @@ fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, Etc
             || awaits_window(s).is_some()
             || (can_begin(s) == Some(false) && awaits_voters(s).is_some())
     };
-    let is_stored = save.name.is_some() && save.state == SnapshotState::Stored;
-    (from != to && s.is_formed() && !under_way && !is_stored && !is_held()).then_some((save, from, to))
+    (from != to && s.is_formed() && !under_way && !is_stored(save) && !is_held()).then_some((save, from, to))
 }
 
 /// The snapshot that a version change waits for.
@@ -256,13 +313,13 @@ pub fn waits_for(s: &ClusterSituation) -> Option<&PreUpgradeSnapshot> {
 
 /// Since when a version change has waited for its snapshot, which is named after that time. A recent snapshot counts until a
 /// member has the version, so a voter that pauses before then causes no second one.
-pub fn waits_since(s: &ClusterSituation) -> Option<Time> {
+pub fn waits_since(s: &ClusterSituation, next: &ClusterDecision) -> Option<Time> {
     let recorded = s.cluster.recorded.upgrade_waits_since;
     if waits_for(s).is_some() {
         return recorded.or(Some(s.now));
     }
     let is_pending = || s.members.iter().all(|m| m.member.blueprint.version != s.cluster.blueprint.version);
-    recorded.filter(|_| is_pending() && !is_overdue(s))
+    recorded.filter(|_| is_pending() && is_recent(s)).or((*next == WAIT_FOR_SNAPSHOT).then_some(s.now))
 }
 
 fn is_overdue(s: &ClusterSituation) -> bool {

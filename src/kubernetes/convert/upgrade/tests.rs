@@ -1,4 +1,4 @@
-use etcd_operator_core::reason::Reason;
+use etcd_operator_core::{reason::Reason, time::Time};
 use serde_json::{Value, json};
 
 use super::*;
@@ -37,7 +37,12 @@ fn the_state_of_the_snapshot_is_that_of_its_object() {
     assert_eq!(state(Some(&failed)), SnapshotState::Failed("why".into()));
     let retried = snapshot(json!({"phase": "Started", "conditions": ready("SnapshotRetried")}));
     assert_eq!(state(Some(&retried)), SnapshotState::Running(Some((Reason::SnapshotRetried, "why".into()))));
-    for nothing_waits in [json!({"spec": {"updateStrategy": null}}), json!({"spec": {"version": "3.5.26"}})] {
-        assert_eq!(view(&cluster(nothing_waits), None), None);
-    }
+    assert_eq!(view(&cluster(json!({"spec": {"updateStrategy": null}})), None), None);
+}
+
+#[test]
+fn the_age_of_the_snapshot_is_known_after_the_target_has_the_version() {
+    let accepted = cluster(json!({"status": {"observed": {"version": "3.6.16"}}}));
+    let stored = snapshot(json!({"phase": "Complete", "completedAt": "1970-01-01T00:00:07Z"}));
+    assert_eq!(view(&accepted, Some(&stored)).unwrap().stored_at, Some(Time(7_000)));
 }
