@@ -15,7 +15,6 @@
     reason = "a test fails by panicking, its helpers too"
 )]
 
-mod policy;
 mod sim;
 
 use std::{fs, path::Path};
@@ -27,6 +26,7 @@ use sim::{
     edits::EDITS,
     history::HISTORY,
     nodes::NODES,
+    outages::OUTAGES,
     planted,
     restores::RESTORES,
     rotations::ROTATIONS,
@@ -114,6 +114,12 @@ fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
 fn a_spec_that_works_arrives_however_slow_the_cloud() {
     let family = Family { first: SLOW.start, one_in: 20, enough: 500, percent_converging: 80 };
     family.passes(&hits(&[("convergence", &["the spec arrives", "all serve again"])]));
+}
+
+#[test]
+fn no_rollback_makes_an_outage_longer() {
+    let family = Family { first: OUTAGES.start, one_in: 5, enough: 500, percent_converging: 50 };
+    family.passes(&hits(&[("outages", &["the spec arrives", "all serve again"])]));
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub(crate) const DEFRAGS: Range<u64> = 500_000_000_000..500_100_000_000;
 /// `--quota-backend-bytes` of every member.
 pub(crate) const QUOTA: u64 = 1_000;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Defrags {
     /// The unfinished EtcdDefrags, oldest first.
     queue: Vec<DefragView>,
@@ -45,6 +45,7 @@ pub(crate) struct Defrags {
 }
 
 /// One Defragment call. It ends with the process that it was sent to.
+#[derive(Clone)]
 struct Run {
     pod: Uid,
     process_since: Time,

@@ -31,8 +31,7 @@ use super::{
 /// The seeds of these schedules.
 pub(crate) const EDITS: Range<u64> = 400_000_000_000..400_100_000_000;
 
-/// Rounds of 1.5 s within which writes must be back. The slowest cure waits five minutes for a member that stays Pending, and
-/// then takes a rollback and a second attempt.
+/// Rounds of 1.5 s within which writes must be back, also if volumes must grow or databases be defragmented first.
 const CURE_ROUNDS: u64 = 600;
 
 impl Server {
@@ -59,6 +58,14 @@ impl World {
             broken: None,
             closed: None,
             retired: None,
+            away: Vec::new(),
+            refused: Vec::new(),
+            has_no_nodes: false,
+            no_room: None,
+            nodes_apart: 3,
+            injects: false,
+            listed: self.now,
+            yardstick: Default::default(),
             demands_label: false,
             registry_is_down: false,
             probes_are_late: false,
@@ -176,6 +183,9 @@ impl World {
 
     pub(crate) fn set_spec(&mut self, spec: Blueprint, has_quota: bool) {
         self.log(|| format!("user: {}", super::story::spec(&spec)));
+        if (&spec.pod, spec.version) != (&self.spec().pod, self.spec().version) {
+            self.start_yardstick_over();
+        }
         self.server.edit_cluster(|c| (c.view.blueprint, c.view.has_quota) = (spec, has_quota));
     }
 
@@ -298,6 +308,7 @@ impl World {
             return;
         };
         self.log(|| format!("fault: the node of m{m} is lost"));
+        self.disturb();
         self.kill(&pod);
         self.server.edit_pod(m, |p| (p.node_lost, p.view.ready) = (true, false));
         if self.chance.percent(50) {
@@ -308,6 +319,7 @@ impl World {
 
     pub(crate) fn break_down(&mut self, m: M, how: Breakdown) {
         self.log(|| format!("fault: m{m} does not start again: {how:?}"));
+        self.disturb();
         self.load().broken = Some((m, how));
         self.server.edit_pod(m, |p| p.view.deleting = true);
     }
@@ -321,7 +333,9 @@ impl World {
     /// Without outages, the cluster takes writes at every moment.
     pub(crate) fn check_harm(&mut self) {
         let Some(outages) = self.load.as_ref().map(|load| load.outages) else { return };
-        if !self.try_write() && !outages {
+        let takes_writes = self.try_write();
+        self.check_yardstick(takes_writes);
+        if !takes_writes && !outages {
             self.violated(|| "harm: the cluster takes no writes".into());
         }
         // A larger volume, a derived quota for a database that needs it, a finished shrink and a newer minor stay.
@@ -339,6 +353,7 @@ impl World {
     pub(crate) fn end_edits(&mut self) {
         let Some(outages) = self.load.as_ref().map(|load| load.outages) else { return };
         self.fair = true;
+        self.disturb();
         // A member on a cordoned node can move only if the others leave it a node.
         if outages || self.is_crowded() {
             self.uncordon();

@@ -48,6 +48,7 @@ impl Revisions {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Clients {
     /// The revision that the recorder has stored, if there is one.
     pub(crate) recorded: Option<u64>,

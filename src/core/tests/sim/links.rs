@@ -12,7 +12,7 @@ use etcd_operator_core::{
 
 use super::{etcd::Process, kube::M, load::Flaw, world::World};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Links {
     /// Two members between which packets are dropped, and since when.
     pub(crate) dropped: Option<(M, M, Time)>,

@@ -19,6 +19,7 @@ use super::{
     observer::Event,
     slow::Cloud,
     world::World,
+    yardstick::Yardstick,
 };
 
 /// A Pod setting with which etcd does not work.
@@ -35,6 +36,8 @@ pub(crate) enum Flaw {
     RefusesPeers,
     /// The limit suffices for a start, but not for the clients.
     TooLittleMemory,
+    /// The limit suffices, except when a client lists all keys.
+    Tight,
     /// An annotation injects an init container that does not start.
     BrokenAgent,
 }
@@ -54,7 +57,8 @@ pub(crate) const NO_NODE: &str = "no node";
 pub(crate) const NOT_ADMITTED: &str = "not admitted";
 pub(crate) const NO_SANDBOX: &str = "no sandbox";
 pub(crate) const REFUSES_PEERS: &str = "refuses peers";
-/// While one of three or more voters has this setting, no further member gets a node, as with a required anti-affinity.
+pub(crate) const TIGHT: &str = "tight";
+/// While a voter has this setting, no member beyond [`Load::nodes_apart`] gets a node, as with a required anti-affinity.
 pub(crate) const CROWDS: &str = "crowds";
 /// In the metadata, for [`Flaw::BrokenAgent`].
 pub(crate) const AGENT: char = 'a';
@@ -68,6 +72,8 @@ pub(crate) const USUAL_MEMORY: u64 = 2;
 
 /// How long etcd lasts with too little memory.
 const UNTIL_KILLED: Duration = Duration::from_secs(6);
+/// How often a client lists all keys.
+const LISTS_EVERY: Duration = Duration::from_secs(45);
 /// Longer than a dry run and the restart that follows it.
 pub(crate) const NOTICED: Duration = Duration::from_secs(21);
 
@@ -76,6 +82,7 @@ pub(crate) fn backoff(crashes: u32) -> Duration {
     Duration::from_secs((5 << crashes.clamp(1, 6)).min(300))
 }
 
+#[derive(Clone)]
 pub(crate) struct Load {
     /// The memory that etcd needs for its clients.
     pub(crate) memory: u64,
@@ -88,6 +95,20 @@ pub(crate) struct Load {
     pub(crate) closed: Option<Time>,
     /// The Pod setting whose node pool is gone.
     pub(crate) retired: Option<String>,
+    /// The Pod settings whose node pools are away for now.
+    pub(crate) away: Vec<&'static str>,
+    /// The Pod settings that admission refuses for now.
+    pub(crate) refused: Vec<&'static str>,
+    pub(crate) has_no_nodes: bool,
+    /// A member whose node has no room for these Pod settings.
+    pub(crate) no_room: Option<(M, &'static str)>,
+    /// How many members get a node with [`CROWDS`].
+    pub(crate) nodes_apart: usize,
+    /// Whether a new Pod without the label `m` gets a container that does not start.
+    pub(crate) injects: bool,
+    /// When a client last listed all keys.
+    pub(crate) listed: Time,
+    pub(crate) yardstick: Yardstick,
     /// Whether admission refuses Pods without the label `m`.
     pub(crate) demands_label: bool,
     /// Whether no new Pod gets its image, whatever its spec.
@@ -110,19 +131,41 @@ impl World {
     pub(crate) fn flaw(&self, blueprint: &Blueprint) -> Option<Flaw> {
         let limit = blueprint.pod.strip_prefix(MEMORY).map_or(USUAL_MEMORY, |limit| limit.parse().unwrap());
         match blueprint.pod.as_str() {
-            _ if self.load.as_ref().is_some_and(|load| load.retired.as_ref() == Some(&blueprint.pod)) => {
-                Some(Flaw::NoNode)
-            }
+            _ if self.has_no_pool(&blueprint.pod) => Some(Flaw::NoNode),
             NO_IMAGE => Some(Flaw::NoImage),
             NO_NODE => Some(Flaw::NoNode),
             NOT_ADMITTED => Some(Flaw::NotAdmitted),
             NO_SANDBOX => Some(Flaw::NoSandbox),
             _ if blueprint.version.is_some_and(|version| version.patch == MISTYPED) => Some(Flaw::NoImage),
             _ if blueprint.metadata.contains(AGENT) => Some(Flaw::BrokenAgent),
+            _ if self.load.as_ref().is_some_and(|load| load.injects) && !blueprint.metadata.contains('m') => {
+                Some(Flaw::BrokenAgent)
+            }
             CRASHES => Some(Flaw::Crashes),
             REFUSES_PEERS => Some(Flaw::RefusesPeers),
-            _ => (limit < self.load.as_ref()?.memory).then_some(Flaw::TooLittleMemory),
+            _ if limit < self.load.as_ref()?.memory => Some(Flaw::TooLittleMemory),
+            TIGHT => Some(Flaw::Tight),
+            _ => None,
         }
+    }
+
+    /// Whether no node matches these Pod settings.
+    pub(crate) fn has_no_pool(&self, pod: &str) -> bool {
+        let is_gone = |load: &Load| load.retired.as_deref() == Some(pod) || load.away.contains(&pod);
+        self.load.as_ref().is_some_and(|load| load.has_no_nodes || is_gone(load))
+    }
+
+    pub(crate) fn has_no_room(&self, m: M, blueprint: &Blueprint) -> bool {
+        self.load.as_ref().is_some_and(|load| load.no_room == Some((m, &blueprint.pod)))
+    }
+
+    /// The Pod has a node, and its status never says why it does not start. Returns whether that is news.
+    fn hang(&mut self, pod: &PodObj) -> Option<bool> {
+        let news = pod.view.node.is_none();
+        if news {
+            self.server.edit_pod(pod.m, |p| (p.view.node, p.view.trouble) = (Some("node".into()), None));
+        }
+        Some(news)
     }
 
     pub(crate) fn flaw_of(&self, m: M) -> Option<Flaw> {
@@ -131,20 +174,26 @@ impl World {
 
     /// Keeps a Pod from starting. Returns whether that is news, or None if the Pod may start.
     pub(crate) fn hold_pod(&mut self, pod: &PodObj) -> Option<bool> {
-        if self.load.as_ref()?.broken == Some((pod.m, Breakdown::VolumeDoesNotAttach)) {
-            return Some(false);
+        if self.is_broken(pod.m, Breakdown::VolumeDoesNotAttach) && !self.has_no_pool(&pod.made_from.pod) {
+            return self.hang(pod);
         }
         let pulls = self.load.as_ref()?.registry_is_down && !pod.view.has_run() && pod.view.restarts == 0;
         let is_new = self.server.member(pod.m).is_some_and(|o| !o.view.had_data()) && pod.view.ip.is_none();
-        let trouble = match pulls.then_some(Flaw::NoImage).or(self.flaw(&pod.made_from)) {
-            _ if is_new && self.is_crowded() => {
+        let flaw = pulls.then_some(Flaw::NoImage).or(self.flaw(&pod.made_from));
+        let is_injected = flaw == Some(Flaw::BrokenAgent) && pod.view.ip.is_some() && pod.view.restarts == 0;
+        let trouble = match flaw {
+            _ if is_new && self.is_crowded() && pod.made_from.pod == CROWDS => {
                 PodFailure::Unschedulable("didn't match pod anti-affinity rules".into())
             }
-            Some(Flaw::BrokenAgent) if pod.view.ip.is_some() => {
-                PodFailure::CannotStart("injected container agent".into())
+            _ if is_new && self.is_crowded() => {
+                PodFailure::Unschedulable("didn't satisfy existing pods anti-affinity rules".into())
             }
+            _ if self.has_no_room(pod.m, &pod.made_from) && pod.view.ip.is_none() => {
+                PodFailure::Unschedulable("Insufficient cpu".into())
+            }
+            _ if is_injected => PodFailure::CannotStart("injected container agent".into()),
             Some(Flaw::NoNode) => PodFailure::Unschedulable("Insufficient cpu".into()),
-            Some(Flaw::NoSandbox) => return Some(false),
+            Some(Flaw::NoSandbox) => return self.hang(pod),
             Some(Flaw::NoImage) if pod.view.ip.is_some() => {
                 let is_typo =
                     !pulls && pod.made_from.version.is_some_and(|version| version.patch == MISTYPED);
@@ -161,7 +210,9 @@ impl World {
         };
         let news = pod.view.trouble.as_ref() != Some(&trouble);
         if news {
-            self.server.edit_pod(pod.m, |p| p.view.trouble = Some(trouble));
+            let awaited = is_injected.then(|| ("agent".into(), self.now));
+            self.server
+                .edit_pod(pod.m, |p| (p.view.trouble, p.view.awaits_injected) = (Some(trouble), awaited));
         }
         Some(news)
     }
@@ -171,7 +222,7 @@ impl World {
         let is_voter =
             |p: &&std::sync::Arc<PodObj>| self.server.member(p.m).is_some_and(|o| o.view.recorded.is_voter);
         let pods = || self.server.pods.iter().filter(is_voter);
-        pods().count() >= 3
+        self.load.as_ref().is_some_and(|load| pods().count() >= load.nodes_apart)
             && pods()
                 .any(|p| p.made_from.pod == CROWDS && self.server.member(p.m).is_some_and(|o| o.view.stays()))
     }
@@ -217,6 +268,7 @@ impl World {
         let refuses = self.flaw(blueprint) == Some(Flaw::NotAdmitted)
             || self.is_broken(m, Breakdown::NotAdmitted)
             || self.load.as_ref()?.closed.is_some()
+            || self.load.as_ref()?.refused.contains(&blueprint.pod.as_str())
             || (self.load.as_ref()?.demands_label && !blueprint.metadata.contains('m'));
         refuses.then_some("exceeded quota")
     }
@@ -249,10 +301,17 @@ impl World {
 
     /// The kernel kills the members whose limit is too low.
     pub(crate) fn enforce_limits(&mut self) {
-        let is_over = |p: &&Process| {
-            self.now.since(p.since) >= UNTIL_KILLED && self.flaw_of(p.m) == Some(Flaw::TooLittleMemory)
+        let Some(load) = &mut self.load else { return };
+        let lists = self.now.since(load.listed) >= LISTS_EVERY;
+        if lists {
+            load.listed = self.now;
+        }
+        let is_over = |p: &&Process| match self.flaw_of(p.m) {
+            Some(Flaw::TooLittleMemory) => self.now.since(p.since) >= UNTIL_KILLED,
+            Some(Flaw::Tight) => lists,
+            _ => false,
         };
-        let over = self.etcd.processes.iter().filter(|_| self.load.is_some()).filter(is_over).map(|p| p.m);
+        let over = self.etcd.processes.iter().filter(is_over).map(|p| p.m);
         Vec::from_iter(over).into_iter().for_each(|m| self.kill_for_memory(m));
     }
 
@@ -261,6 +320,7 @@ impl World {
         self.log(|| format!("world: m{m} runs out of memory"));
         self.coverage.hit("load", "out of memory");
         self.observe(Event::OutOfMemory(m));
+        self.note_crash(m, true);
         self.kill(&pod);
         let now = self.now;
         self.server.edit_pod(m, |pod| {

@@ -26,7 +26,7 @@ use super::{
 
 pub(crate) const EVACUATE_AFTER: Duration = Duration::from_secs(45);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Calendar {
     closed: bool,
     /// The members whose nodes are cordoned, and since when.
@@ -56,6 +56,10 @@ impl World {
         self.calendar.as_ref().is_some_and(|calendar| calendar.cordoned.contains_key(&m))
     }
 
+    pub(crate) fn toggle_window(&mut self) {
+        self.calendar.iter_mut().for_each(|calendar| calendar.closed ^= true);
+    }
+
     pub(crate) fn open_window(&mut self) {
         self.calendar.iter_mut().for_each(|calendar| calendar.closed = false);
     }
@@ -83,7 +87,9 @@ impl World {
             )
         };
         let of_members = seen.members.iter().map(node).collect();
-        memory.set_nodes(NodesView { of_members, usable_nodes: 9, ..NodesView::default() }, self.now);
+        let has_no_pool = self.server.target().is_some_and(|target| self.has_no_pool(&target.pod));
+        let usable_nodes = if has_no_pool { 0 } else { 9 };
+        memory.set_nodes(NodesView { of_members, usable_nodes, ..NodesView::default() }, self.now);
         memory.set_window(match self.calendar.as_ref().is_some_and(|calendar| calendar.closed) {
             true => MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() },
             false => MaintenanceWindow::Open,
@@ -117,7 +123,12 @@ impl World {
                             && m.member.blueprint.pod == good.blueprint.pod
                     }) && !health::broken_links(s).is_empty()
                 });
-                if s.members.iter().all(is_well) && !s.has_alarm(Alarm::NoSpace) && !is_suspect {
+                let is_requested = s.member(name).is_some_and(|m| m.member.restart != s.cluster.restart);
+                if s.members.iter().all(is_well)
+                    && !is_requested
+                    && !s.has_alarm(Alarm::NoSpace)
+                    && !is_suspect
+                {
                     self.violated(|| format!("{name} is restarted outside the window"));
                 }
             }

@@ -5,11 +5,11 @@
 //! Reading order: [`kube`], [`calls`], [`writes`], [`etcd`] and [`raft`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
 //! decisions are made, and on which view), [`faults`] and [`disasters`] (what goes wrong), [`certificates`] (TLS),
 //! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`defrags`], [`history`], [`nodes`] and [`edits`] (schedules
-//! with invariants of their own; the last has [`load`], [`links`] and [`slow`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
+//! with invariants of their own; the last has [`load`], [`links`], [`slow`], [`outages`] and the [`yardstick`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
 //! [`story`] and [`scenarios`] (readable traces).
 //!
-//! Tests: [`planted`] (every planted fault is caught), [`regressions`] (rare situations, from a seed or a [`script`], seen by the [`observer`]) and
-//! [`model`] (a small model of its own, explored exhaustively).
+//! Tests: [`planted`] (every planted fault is caught), [`regressions`] (rare situations, from a seed or a [`script`], seen by the [`observer`]),
+//! [`exhaustive`] (every order of a few events) and [`model`] (a small model of its own, explored exhaustively).
 
 pub(crate) mod actors;
 pub(crate) mod cache;
@@ -21,6 +21,7 @@ pub(crate) mod defrags;
 pub(crate) mod disasters;
 pub(crate) mod edits;
 pub(crate) mod etcd;
+mod exhaustive;
 pub(crate) mod faults;
 pub(crate) mod guard;
 pub(crate) mod history;
@@ -33,6 +34,7 @@ mod model;
 pub(crate) mod mutants;
 pub(crate) mod nodes;
 mod observer;
+pub(crate) mod outages;
 mod pauses;
 pub(crate) mod planted;
 pub(crate) mod properties;
@@ -51,3 +53,4 @@ pub(crate) mod story;
 pub(crate) mod tls_transitions;
 pub(crate) mod world;
 mod writes;
+mod yardstick;

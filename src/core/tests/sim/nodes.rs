@@ -42,7 +42,7 @@ enum State {
     Deleted(Time),
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Node {
     state: State,
     full: bool,
@@ -56,6 +56,7 @@ impl Node {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Pool {
     nodes: BTreeMap<String, Node>,
     /// Whether a volume is tied to the node of its first Pod.

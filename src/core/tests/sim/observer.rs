@@ -31,6 +31,7 @@ pub(crate) struct Moment<'a> {
 /// Conditions that hold for the same member, one after the other.
 pub(crate) type Situation = &'static [fn(&Moment<'_>) -> bool];
 
+#[derive(Clone)]
 pub(crate) struct Observer {
     situation: Situation,
     before: Server,

@@ -14,10 +14,6 @@ impl World {
         self.server.cluster.as_ref().is_some_and(|c| c.view.replicas == 0)
     }
 
-    fn voters(&self) -> Vec<M> {
-        self.main_instance().iter().flat_map(|n| self.etcd.instances[*n].voters()).map(|l| l.m).collect()
-    }
-
     /// A user sets `replicas`.
     pub(crate) fn set_replicas(&mut self, replicas: usize) {
         self.ledger.parked.take_if(|_| replicas > 0);

@@ -105,6 +105,7 @@ impl World {
         if let ApiCall::DeletePod { m, uid, .. } | ApiCall::EvictPod { m, uid } = call {
             self.check_ready(*m, uid);
             self.check_successor(*m);
+            self.check_stop(*m);
         }
         self.check_pause_write(call);
         match call {

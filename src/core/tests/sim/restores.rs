@@ -36,7 +36,7 @@ pub(crate) const FIRST_SOURCE: &str = "first.db";
 /// A source that no attempt can restore.
 const DAMAGED: &str = "damaged.db";
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Restores {
     /// No node has room for a restore Pod while another member has a Pod.
     crowded: bool,

@@ -25,7 +25,7 @@ pub(crate) const ROTATIONS: Range<u64> = 700_000_000_000..700_100_000_000;
 
 const HOUR: u64 = 3_600_000;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Rotations {
     /// The connections between members, by the Pods of caller and callee.
     connections: BTreeSet<(Uid, Uid)>,

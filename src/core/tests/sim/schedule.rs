@@ -13,6 +13,7 @@ use super::{
     mutants::Mutant,
     nodes::{NODES, Pool},
     observer::{Event, Observer, Situation},
+    outages::OUTAGES,
     restores::{RESTORES, Restores},
     rotations::{ROTATIONS, Rotations},
     slow::SLOW,
@@ -57,6 +58,11 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
 }
 
 fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
+    if OUTAGES.contains(&seed) {
+        let steps = w.play_outages(only);
+        let converged = w.has_converged().then_some(0);
+        return outcome(w, steps, converged);
+    }
     let mut profile = Profile::draw(&mut w);
     if DISASTERS.contains(&seed) {
         w.server = Server::new([1, 3, 3, 3, 3, 5][seed as usize % 6], seed % 11 == 5);
@@ -167,6 +173,10 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
             converged = fair(&mut w);
         }
     }
+    outcome(w, steps, converged)
+}
+
+fn outcome(w: World, steps: Vec<u64>, converged: Option<u64>) -> Outcome {
     let story = w.story.map(Story::text).unwrap_or_default();
     let met = w.observer.map_or(0, |observer| observer.met());
     Outcome { violation: w.violation, coverage: w.coverage, story, steps, converged, met }
@@ -319,6 +329,7 @@ fn crash(w: &mut World) {
     let Some(op) = w.operator.take() else { return };
     w.log(|| "operator: its process ends".into());
     w.age();
+    w.start_yardstick_over();
     let mut writes = op.about_to_write();
     writes.retain(|call| !w.fair || w.dies_in.contains(&call.name()));
     if let Some(call) = w.chance.pick(&writes) {
@@ -460,7 +471,7 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
             return None;
         }
         // Where nothing moves, only time can help: the 5 s rule, a doubt.
-        idle = if moved { 0 } else { idle + 1 };
+        idle = if moved || w.owes_writes() { 0 } else { idle + 1 };
         // Not at each round, or no turn of the guard would end in its time.
         let sent = on_their_way(w);
         // The backoff after a failed defragmentation starts at ten minutes. To a request, an hour without a reconcile would

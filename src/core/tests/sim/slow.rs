@@ -3,8 +3,8 @@
 //!
 //! Beside the properties of [`super::edits`]:
 //! - **Convergence.** After the last fault, with no further edit, a spec that works reaches every member. With one that does not,
-//!   every voter serves again. One or two voters that take writes may keep the last good spec instead, because another attempt
-//!   would be an outage.
+//!   every voter serves again. One or two voters may keep the last good spec if etcd has crashed with the new one: only another
+//!   outage could show that the cause has passed.
 //! - **Outages end.** Meanwhile, none lasts longer than two pending timeouts and eight new Pods take.
 //! - **A healthy member never goes back**.
 
@@ -50,7 +50,7 @@ pub(crate) enum Delay {
     Dns,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Cloud {
     /// Seconds.
     pub(crate) delays: BTreeMap<Delay, u64>,
@@ -59,13 +59,24 @@ pub(crate) struct Cloud {
     until: BTreeMap<(Uid, Delay), Time>,
 }
 
+impl Cloud {
+    pub(crate) fn with(delay: Delay, seconds: u64) -> Self {
+        Self { delays: [(delay, seconds)].into(), ..Self::default() }
+    }
+}
+
 impl World {
     pub(crate) fn slow_down(&mut self) {
         let mut cloud = Cloud { varies: self.chance.percent(50), ..Cloud::default() };
         for delay in [Delay::Node, Delay::Volume, Delay::Image, Delay::Secret, Delay::Dns] {
             cloud.delays.insert(delay, self.chance.pick(&[0, 0, 0, 0, 0, 5, 30, 75, 200, 600]).unwrap());
         }
+        self.set_cloud(cloud);
+    }
+
+    pub(crate) fn set_cloud(&mut self, cloud: Cloud) {
         self.log(|| format!("world: new Pods wait for {:?}", cloud.delays));
+        self.load().yardstick.pod_delay = Duration::from_secs(cloud.delays.values().sum());
         self.load().cloud = Some(cloud);
         self.server.edit_cluster(|c| c.view.pending_timeout = Duration::from_secs(PENDING_TIMEOUT));
     }
@@ -76,6 +87,9 @@ impl World {
         };
         if let Some(revision) = s.revision() {
             self.check_spread(member_of(name.as_str()).unwrap(), &revision);
+            if s.member(name).is_some_and(|m| m.probe.serves()) {
+                self.check_suspect(member_of(name.as_str()).unwrap(), &revision.pod);
+            }
         }
         let is_healthy = |m: &MemberFacts| {
             let pod = self.server.pod(member_of(name.as_str()).unwrap());
@@ -140,8 +154,9 @@ impl World {
             if is_done(self) {
                 return true;
             }
-            idle = if round(self) { 0 } else { idle + 1 };
-            self.pass(if idle > 3 && idle % 2 == 0 { 15_000 } else { 1_500 });
+            idle = if round(self) || self.owes_writes() { 0 } else { idle + 1 };
+            let step = if idle > 3 && idle % 2 == 0 { 15_000 } else { 1_500 };
+            self.pass(step.min(end.0 - self.now.0));
             self.check_harm();
         }
         false
@@ -154,6 +169,7 @@ impl World {
 
     fn passing_fault(&mut self) {
         let m = self.some_voter();
+        self.disturb();
         match self.chance.below(6) {
             0 => {
                 self.log(|| "fault: no image can be pulled for a while".into());
@@ -221,7 +237,7 @@ impl World {
         self.server.edit_cluster(|c| c.view.pending_timeout = Duration::from_secs(300));
     }
 
-    fn has_converged(&mut self) -> bool {
+    pub(crate) fn has_converged(&mut self) -> bool {
         let (spec, takes_writes) = (self.spec(), self.try_write());
         let (cluster, etcd) = (
             &self.server.cluster.as_ref().unwrap().view,
@@ -229,7 +245,10 @@ impl World {
         );
         let is_rolled_back = cluster.recorded.last_good.as_ref().is_some_and(|good| good.rollback.is_some());
         let flaw = self.flaw(&spec).filter(|flaw| *flaw != Flaw::RefusesPeers || cluster.replicas > 1);
-        let must_arrive = flaw.is_none() && (cluster.replicas > 2 || !is_rolled_back);
+        let has_crashed = self.load.as_ref().unwrap().yardstick.crashed_with.contains(&spec.pod);
+        let must_arrive = flaw.is_none()
+            && self.refusal(0, &spec).is_none()
+            && (cluster.replicas > 2 || !is_rolled_back || !has_crashed);
         let is_done = |p: &&Process| {
             let has = &self.server.pod(p.m).unwrap().made_from;
             // The operator may refuse another minor.

@@ -14,7 +14,7 @@ use etcd_operator_core::{
 };
 
 /// The lines of a story. What somebody says again before they have said anything else is told once.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Story {
     began: Option<Time>,
     text: String,

@@ -115,6 +115,7 @@ pub(crate) enum CutOff {
     Everybody,
 }
 
+#[derive(Clone)]
 pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) chance: Chance,
@@ -604,6 +605,7 @@ impl World {
             }
             Boot::Exits(message) => {
                 self.coverage.hit("boot", message);
+                self.note_crash(m, false);
                 let trouble = etcd_operator_core::view::PodFailure::CrashLooping(message.into());
                 let news = pod.view.trouble.as_ref() != Some(&trouble);
                 // In the end everybody has seen it fail often enough, and the world comes to rest.
