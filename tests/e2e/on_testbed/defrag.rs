@@ -30,6 +30,17 @@ async fn fill(scene: &Scene, keys: usize) -> usize {
     keys
 }
 
+/// Writes a hundred keys of 100 kB, each until etcd takes it. The operator ends an alarm for which free pages are to blame, so only
+/// a client that goes on can fill the database with keys.
+async fn keep_filling(scene: &Scene) {
+    let value = "x".repeat(100_000);
+    for n in 0..100 {
+        while etcd::ask(scene, "db", &["put", &format!("key-{n:03}"), &value]).await.is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    }
+}
+
 /// Deletes all keys and their history. Their space is then free and still in the files.
 async fn empty(scene: &Scene) {
     let deleted = etcd::ask(scene, "db", &["del", "--prefix", "key"]).await.unwrap();
@@ -191,9 +202,16 @@ mod smoke {
         converged(&scene, "db", 3, LIMIT).await;
         let before = uids(&scene.pods().await);
 
-        assert!(fill(&scene, 100).await < 100);
-        wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "quota of 4 MiB"]).await;
-        wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "NoSpaceAlarm", "delete keys"]).await;
+        let alarm = async {
+            wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "quota of 4 MiB"])
+                .await;
+            wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "NoSpaceAlarm", "delete keys"])
+                .await;
+        };
+        tokio::select! {
+            () = alarm => {}
+            () = keep_filling(&scene) => panic!("etcd took 10 MB"),
+        }
         etcd::ask(&scene, "db", &["del", "--prefix", "key"]).await.unwrap();
         eventually("etcd takes writes again", LIMIT, async || {
             etcd::ask(&scene, "db", &["put", "again", "1"]).await.map(drop)
