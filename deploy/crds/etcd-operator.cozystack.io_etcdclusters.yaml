@@ -2100,7 +2100,7 @@ spec:
                   pendingTimeoutSeconds:
                     description: |-
                       How long a member's Pod may make no progress while Kubernetes sets it up (node, volume, image, and the objects that it
-                      names) before the member counts as failed. Absent means 900. A change restarts no member.
+                      names) before the member counts as failed. Absent means 900. In an outage the Pod gets less. A change restarts no member.
                     format: int32
                     minimum: 1.0
                     type: integer
@@ -2517,16 +2517,21 @@ spec:
                   retry:
                     description: |-
                       When the spec is tried again. The interval doubles with each attempt. Absent beside a rollback that an earlier release
-                      recorded, which is never retried.
+                      recorded, which is retried only in an outage.
                     properties:
                       after:
-                        description: The spec is not tried again before this time.
+                        description: The spec is not tried again before this time, except in an outage.
                         format: date-time
                         type: string
                       attempts:
                         description: How often the interval between retries has doubled.
                         format: int32
                         type: integer
+                      crashed:
+                        description: |-
+                          Whether etcd has crashed with the spec. If so, a retry reaches a second member only after ten minutes without a crash. One or
+                          two voters are restarted for a retry only if this is false.
+                        type: boolean
                       generation:
                         description: The generation of the spec.
                         format: int64
@@ -2544,7 +2549,7 @@ spec:
                         format: int64
                         type: integer
                       keepsMetadata:
-                        description: Whether members that go back keep the spec's additionalMetadata, because a Pod without it was refused.
+                        description: Whether members that go back keep the spec's additionalMetadata, because it is not blamed, or admission demands it.
                         type: boolean
                       member:
                         description: The member on which the spec failed.

@@ -195,7 +195,7 @@ pub struct LastGoodStatus {
     pub rollback: Option<RollbackStatus>,
 
     /// When the spec is tried again. The interval doubles with each attempt. Absent beside a rollback that an earlier release
-    /// recorded, which is never retried.
+    /// recorded, which is retried only in an outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryStatus>,
 }
@@ -209,8 +209,13 @@ pub struct RetryStatus {
     /// How often the interval between retries has doubled.
     pub attempts: i32,
 
-    /// The spec is not tried again before this time.
+    /// The spec is not tried again before this time, except in an outage.
     pub after: Time,
+
+    /// Whether etcd has crashed with the spec. If so, a retry reaches a second member only after ten minutes without a crash. One or
+    /// two voters are restarted for a retry only if this is false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crashed: Option<bool>,
 }
 
 /// The failure that pauses a rollout until the next retry, or until the Pods' settings or the annotation restarted-at change.
@@ -224,7 +229,7 @@ pub struct RollbackStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
 
-    /// Whether members that go back keep the spec's additionalMetadata, because a Pod without it was refused.
+    /// Whether members that go back keep the spec's additionalMetadata, because it is not blamed, or admission demands it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_metadata: bool,
 

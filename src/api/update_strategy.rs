@@ -32,7 +32,7 @@ pub struct UpdateStrategy {
     pub min_ready_seconds: Option<i32>,
 
     /// How long a member's Pod may make no progress while Kubernetes sets it up (node, volume, image, and the objects that it
-    /// names) before the member counts as failed. Absent means 900. A change restarts no member.
+    /// names) before the member counts as failed. Absent means 900. In an outage the Pod gets less. A change restarts no member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub pending_timeout_seconds: Option<i32>,

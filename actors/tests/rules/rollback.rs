@@ -48,7 +48,8 @@ async fn a_bad_edit_is_rolled_back_until_the_spec_is_corrected() {
         assert_eq!((world.available("c"), world.degraded("c")), ("QuorumHealthy", "Reconciled"));
         let events =
             world.at(|s| s.journal.told.iter().filter(|told| told.starts_with("c: RolledBack")).count());
-        assert!((1..=attempts).contains(&events), "{events}");
+        // The message changes when the only member serves again.
+        assert!((1..=attempts.max(2)).contains(&events), "{events}");
 
         world.limit_memory("c", "1Gi");
         let is_rolled = |w: &World| all_run_with(w, "1Gi", replicas) && w.is_settled("c", replicas);

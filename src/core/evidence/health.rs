@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use crate::{
+    facts::crash_loop::RESET_AFTER,
     ids::MemberName,
     links::{Link, LinkState},
     record::{BrokenLink, LastGood},
@@ -149,6 +150,8 @@ pub(crate) enum Unhealthy<'a> {
     Gated(&'a MemberName),
     #[error("member {0}: {1}")]
     Sidecar(&'a MemberName, UnreadyContainer<'a>),
+    #[error("etcd has crashed with the new settings, so member {} must first run with them for {} minutes", .0, RESET_AFTER.as_secs() / 60)]
+    Crashed(&'a MemberName),
     #[error("{}", .0.message())]
     LinkBroken(Direction<'a>),
     /// After a restart, the peers take some seconds to connect again.
@@ -180,6 +183,9 @@ pub(crate) fn unhealthy_without<'a>(
     if let Some(container) = unready_sidecar(m).filter(|_| has_left_good(s, m)) {
         return Some(Unhealthy::Sidecar(name, container));
     }
+    if is_on_probation(s, m) {
+        return Some(Unhealthy::Crashed(name));
+    }
     let good = fallback(s);
     let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.is_down_for(LINK_TIMEOUT));
@@ -201,6 +207,25 @@ pub(crate) fn unhealthy_without<'a>(
     Some(Unhealthy::Young { name: &young.member.name, min_ready })
 }
 
+/// Whether etcd has crashed lately in this member, with settings that are not the last good ones.
+pub(crate) fn has_crashed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    m.starts.crashed.is_some_and(|at| s.now.since(at) < RESET_AFTER) && has_new_settings(s, m)
+}
+
+/// Whether a crash has shown that the member's new settings may fail late, as a memory limit does under load. They prove nothing
+/// until etcd has run with them for as long as it takes a crash loop to end. In a retry, one member must have done so.
+pub(crate) fn is_on_probation(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    if s.cluster.recorded.pause().is_some() {
+        return has_crashed(s, m);
+    }
+    let has_lasted = |other: &MemberFacts| {
+        has_target(s, other) && serving_since(other).is_some_and(|since| s.now.since(since) >= RESET_AFTER)
+    };
+    let crashed_before = |good: &LastGood| good.retry.is_some_and(|retry| retry.crashed == Some(true));
+    let is_retried = fallback(s).is_some_and(crashed_before) && !s.voters().any(has_lasted);
+    has_target(s, m) && (has_crashed(s, m) || is_retried)
+}
+
 fn runs_with(m: &MemberFacts, good: &LastGood) -> bool {
     is_up_to_date(m) && !good.blueprint.differs_reversibly(&m.member.blueprint)
 }
@@ -212,7 +237,12 @@ pub(crate) fn has_target(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether the member's Pod may have another revision than the last good one.
 pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good)) || has_new_metadata(s, m)
+    has_new_settings(s, m) || has_new_metadata(s, m)
+}
+
+/// Likewise, without labels and annotations.
+pub(crate) fn has_new_settings(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good))
 }
 
 /// Whether the member's Pod was created with other labels or annotations than the last good ones.
@@ -245,6 +275,21 @@ pub(crate) fn injected_unready_for(s: &ClusterSituation, m: &MemberFacts) -> Dur
 /// Like [`unready_injected`], if etcd serves beside that container.
 pub(crate) fn unready_sidecar(m: &MemberFacts) -> Option<UnreadyContainer<'_>> {
     unready_injected(m).filter(|_| m.probe.serves())
+}
+
+/// Whether sidecars keep every voter out of the Services.
+pub(crate) fn is_unreachable(s: &ClusterSituation) -> bool {
+    s.voters().all(|m| unready_sidecar(m).is_some())
+}
+
+/// Whether the restart of a working voter waits for a further voter, because it would stop writes. It does not wait for a member
+/// that has stalled, if a user has requested the restart or an anti-affinity, which may be the voters', keeps a missing voter out.
+pub(crate) fn awaits_growth(s: &ClusterSituation, is_requested: bool) -> bool {
+    // A successor that is kept out waits: its voter may have a volume that the target does not suit.
+    let is_short = s.wanted().is_some_and(|wanted| s.voters().count() < wanted);
+    let is_in_vain =
+        |m: &MemberFacts| !s.is_voter(m) && m.is_stalled() && (is_requested || (is_short && m.is_kept_out()));
+    s.grows_first() && !s.staying().any(is_in_vain) && !is_unreachable(s)
 }
 
 /// Whether the member has served for less than `time`, and may have other settings than the last good ones.

@@ -8,6 +8,7 @@ pub mod health;
 pub mod lost;
 pub(crate) mod lost_copy;
 pub mod lost_node;
+mod patience;
 pub(crate) mod placement;
 pub(crate) mod revoked;
 pub mod running;

@@ -11,8 +11,9 @@ use crate::{
     certificates::MemberTls,
     disk::COPY_RATE,
     etcd::Probe,
+    reason::Reason,
     situation::{ClusterSituation, MemberFacts},
-    spec::Blueprint,
+    spec::{Blueprint, Permit},
     state::MemberState::Stalled,
     view::{PodFailure, PodView, Presence},
 };
@@ -154,11 +155,15 @@ pub(crate) fn largest_database(s: &ClusterSituation) -> Option<(&MemberFacts, u6
     s.members.iter().filter_map(|m| Some((m, m.probe.status()?.db_size))).max_by_key(|(_, bytes)| *bytes)
 }
 
-/// Whether no quorum counts on the member now: it is down, or both it and its kubelet say that it has no leader.
+/// Whether no quorum counts on the member now: it is down, or has stayed without a leader.
 pub(crate) fn is_out(m: &MemberFacts) -> bool {
-    let leaderless = m.probe.status().is_some_and(|status| status.leader.is_none())
-        && m.pod.present().is_some_and(|pod| !pod.ready);
-    m.is_down() || (leaderless && (m.is_stalled() || m.member.permit.is_some()))
+    m.is_down() || (is_leaderless(m) && (m.is_stalled() || m.member.permit.is_some()))
+}
+
+/// Whether both the member and its kubelet say that it has no leader.
+pub(crate) fn is_leaderless(m: &MemberFacts) -> bool {
+    m.probe.status().is_some_and(|status| status.leader.is_none())
+        && m.pod.present().is_some_and(|pod| !pod.ready)
 }
 
 /// Whether a majority of the voters serve, or have Ready Pods that the observer cannot reach.
@@ -195,6 +200,18 @@ pub(crate) fn ready(s: &ClusterSituation) -> Option<usize> {
 pub(crate) fn must_run(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let listed = || s.list.list().is_none() || s.is_listed(m);
     m.member.stays() || (listed() && !s.is_left_behind(&m.member.name) && !m.member.memory)
+}
+
+/// Whether the member was to go back because it was down, serves in its previous Pod after all, and cannot be spared.
+pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let goes_back = |permit: &Permit| {
+        permit.was_down() && matches!(permit.reason, Reason::SpecChanged | Reason::VersionDiffers)
+    };
+    s.cluster.recorded.pause().is_some()
+        && m.member.permit.as_ref().is_some_and(goes_back)
+        && m.awaits_restart()
+        && m.probe.serves()
+        && !s.has_spare_voter()
 }
 
 /// Whether a voter that the operator has restarted is about to be back.

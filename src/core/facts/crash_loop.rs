@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{ids::Uid, time::Time, view::PodView};
 
 /// The time without a crash after which the kubelet's backoff starts over.
-const RESET_AFTER: Duration = Duration::from_secs(600);
+pub(crate) const RESET_AFTER: Duration = Duration::from_secs(600);
 /// The kubelet waits this long only after several crashes. That makes up for restarts from before this process.
 const LONG_BACKOFF: Duration = Duration::from_secs(60);
 

@@ -25,6 +25,7 @@ pub mod scheduler;
 pub mod situation;
 pub mod spec;
 pub mod stage;
+pub mod starts;
 pub mod state;
 pub mod time;
 pub mod version;

@@ -9,8 +9,10 @@ use crate::ids::{MemberName, Uid};
 pub struct NodesView {
     /// By the UID of the EtcdMember: the node of its Pod or, while that has none, the node on which it ran last.
     pub of_members: BTreeMap<Uid, NodeView>,
-    /// The Ready, schedulable nodes that match the target's selector, affinity and tolerations. Counted up to `replicas + 1`.
+    /// The Ready, schedulable nodes that match the selector, affinity and tolerations of a new Pod. Counted up to `replicas + 1`.
     pub usable_nodes: usize,
+    /// Whether no such node matches the target. During a pause, new Pods have other settings.
+    pub none_for_target: bool,
     /// The zones of such nodes, counted likewise.
     pub usable_zones: usize,
     /// The newest few of those nodes that have no member. Empty unless members share a node and the spec lets them be spread.

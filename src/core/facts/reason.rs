@@ -591,7 +591,7 @@ reasons! {
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
     Normal CertificatesChanged,
-    /// A member restarts for another quota. It keeps its other settings, because their rollout is paused.
+    /// A member restarts for another quota or snapshot count, during the rollout of other settings. It keeps those that it has.
     Normal QuotaChanged,
     /// TLS is being turned on or off. Members restart one at a time, in up to three rollouts.
     ///
@@ -626,8 +626,8 @@ reasons! {
     ///
     /// Raise options.quotaBackendBytes, or make the database smaller.
     Warning QuotaChangeRefused,
-    /// An edit failed on a member, and was [rolled back](maintenance.md#a-change-that-fails). The rollout pauses, and the
-    /// operator tries again later.
+    /// An edit failed on a member, and was [rolled back](maintenance.md#a-change-that-fails). The rollout pauses. The
+    /// message says whether the operator tries again.
     ///
     /// Correct or revert the edit with `kubectl edit etcdcluster <cluster>`. If the cause was outside the spec and is gone,
     /// retry with `kubectl etcd restart <cluster>`.
@@ -697,8 +697,7 @@ reasons! {
     /// No node fits the member's Pod. The message is from the scheduler.
     ///
     /// Add a node that fits, or change the resources, nodeSelector, affinity or tolerations with `kubectl edit etcdcluster
-    /// <cluster>`. If an anti-affinity needs more nodes than there are, lower replicas first, because running Pods keep their
-    /// rule.
+    /// <cluster>`. If an anti-affinity needs more nodes than there are, relax it.
     Warning PodUnschedulable,
     /// The image cannot be pulled.
     ///

@@ -169,6 +169,8 @@ pub struct Retry {
     pub attempts: u32,
     /// The end of the last backoff, in whole seconds.
     pub after: Time,
+    /// Whether etcd has crashed with that spec. None in the record of an earlier release.
+    pub crashed: Option<bool>,
 }
 
 impl Retry {

@@ -25,6 +25,8 @@ pub struct Unschedulable {
     pub(crate) node_full: bool,
     /// Whether other Pods keep this Pod from a node, by their resources or otherwise.
     pub(crate) no_room: bool,
+    /// Whether some node suits this Pod, but the anti-affinity of a Pod there rules it out.
+    pub(crate) kept_out: bool,
     /// Whether a PVC is not bound.
     pub(crate) pvc_unbound: bool,
     /// Whether the Pod waits for a new volume, or for the scheduler's cache to show the PVC or its PersistentVolume.
@@ -49,6 +51,7 @@ impl From<&str> for Unschedulable {
             message: message.to_owned(),
             node_full,
             no_room: node_full || CONFLICTS.into_iter().any(has),
+            kept_out: has("existing pods anti-affinity"),
             pvc_unbound: has("unbound"),
             awaits_provisioning: has("unbound immediate") || (has("persistentvolume") && has("\" not found")),
             names_volume: message.to_lowercase().split(", ").any(|part| {

@@ -19,6 +19,7 @@ use crate::{
     reason::Reason,
     record::Rollback,
     spec::Blueprint,
+    starts::Starts,
     state::MemberState,
     time::Time,
     view::{
@@ -69,6 +70,8 @@ pub struct MemberFacts {
     /// Since when this process has seen the member come no closer to serving. None if the member serves, or has no Pod and none
     /// is refused.
     pub no_progress_since: Option<Time>,
+    /// How its Pods have started and crashed.
+    pub starts: Starts,
     /// Whether the member is being defragmented. It does not answer meanwhile, so its silence proves nothing.
     pub defragmenting: bool,
     /// Where the Pod and the PVC differ from `additionalMetadata`, if a repair is due.
@@ -104,6 +107,11 @@ impl MemberFacts {
     /// Whether the API server refuses one of its objects, or would refuse its next Pod.
     pub(crate) fn is_refused(&self) -> bool {
         self.refused.is_some() || self.keeps_its_pod()
+    }
+
+    /// Whether the anti-affinity of other Pods keeps its Pod from a node that would suit it.
+    pub(crate) fn is_kept_out(&self) -> bool {
+        matches!(self.trouble(), Some(PodFailure::Unschedulable(why)) if why.kept_out)
     }
 
     /// Whether its restart is permitted, and its previous Pod is still there.
@@ -384,10 +392,15 @@ impl ClusterSituation {
         facts.member.permit.is_some() && (facts.member.stays() || self.is_listed(facts))
     }
 
-    /// Whether the cluster must scale up before any member restarts. With one or two voters a restart loses the quorum, and
-    /// loses it for good if etcd does not start with the new spec.
-    pub fn grows_first(&self) -> bool {
-        self.wanted().is_some_and(|wanted| self.voters().count() < wanted.min(3))
+    /// Whether there are more voters than a quorum.
+    pub(crate) fn has_spare_voter(&self) -> bool {
+        self.voters().count() > quorum(self.voters().count())
+    }
+
+    /// Whether a further voter is to come before any member restarts. Without a spare voter a restart stops writes.
+    pub(crate) fn grows_first(&self) -> bool {
+        let is_short = self.wanted().is_some_and(|wanted| self.voters().count() < wanted);
+        !self.has_spare_voter() && (is_short || self.staying().any(|m| !self.is_voter(m)))
     }
 
     /// Whether rollouts wait for the maintenance window.

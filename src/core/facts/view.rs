@@ -352,6 +352,8 @@ pub struct PodView {
     pub ip: Option<IpAddr>,
     /// The node, once the Pod is scheduled.
     pub node: Option<String>,
+    /// Whether the scheduler has nominated a node, on which the Pods that this one preempts are terminating.
+    pub nominated: bool,
     /// The Pod's label `topology.kubernetes.io/zone`, which API servers set since Kubernetes 1.35. None on older ones, and
     /// on a node without a zone.
     pub zone: Option<String>,
@@ -431,6 +433,11 @@ impl PodView {
     /// Whether etcd's container has been started in this Pod, as far as the kubelet has reported.
     pub fn has_run(&self) -> bool {
         self.started || self.running || self.trouble.as_ref().is_some_and(|trouble| !trouble.precedes_start())
+    }
+
+    /// Whether it shows a failure, or has neither a node nor a nomination. Otherwise it may just be slow.
+    pub(crate) fn is_blocked(&self) -> bool {
+        if self.node.is_some() { self.trouble.is_some() } else { !self.nominated }
     }
 
     /// Whether etcd has exited or was killed, and has not started up since.

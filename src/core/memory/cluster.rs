@@ -57,6 +57,8 @@ pub struct ClusterMemory {
     /// See [`ClusterSituation::lost_node_after`].
     lost_node_after: Option<Duration>,
     timers: BTreeMap<Uid, Box<MemberTimers>>,
+    /// Whether the cluster took no writes in the last situation.
+    is_outage: bool,
     pdb_awaited_since: Option<Time>,
     /// The leader that is to hand over for a link or a disk, and when that last happened.
     hands_over: Option<MemberId>,
@@ -166,6 +168,7 @@ impl ClusterMemory {
         }
         if s.is_outside_window() && window::is_lifted(&s) {
             s.window = MaintenanceWindow::Open;
+            set_member_states(&mut s);
         }
         if self.hands_over.take_if(|from| s.leader().is_some_and(|leader| leader != *from)).is_some() {
             (self.leader_transferred, s.leader_transferred) = (Some(now), Some(now));
@@ -173,6 +176,7 @@ impl ClusterMemory {
         self.hands_over = leadership::transferee(&s).and(s.leader()).or(self.hands_over);
         self.pdb_awaited_since = pdb::awaited_by(&s).map(|_| self.pdb_awaited_since.unwrap_or(now));
         (std::mem::replace(&mut self.padded, own.padded)..own.padded).for_each(|_| self.padding.written());
+        self.is_outage = !s.takes_writes();
         self.sizes.expire(&s, self.signals());
         Some(ClusterSituation {
             sizes_outdated: self
@@ -202,6 +206,7 @@ impl ClusterMemory {
                 .as_deref()
                 .filter(|it| it.member == *uid && own.signals_at_probe < it.signal),
             receiving: cluster.members.iter().any(|other| sends(other) == Some(true)),
+            is_outage: self.is_outage,
         };
         self.timers.entry(uid.clone()).or_default().facts(observed, &observations, now)
     }

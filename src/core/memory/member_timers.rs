@@ -1,7 +1,7 @@
 //! For how long a member has been in its present state. These follow from the cached objects and the probes, and advance whenever
 //! a situation is built.
 
-use super::{guard::Defragmented, member::MemberMemory};
+use super::{guard::Defragmented, member::MemberMemory, starts::StartsWatch};
 use crate::{
     etcd::Probe,
     facts::crash_loop::CrashLoop,
@@ -31,6 +31,7 @@ pub(super) struct MemberTimers {
     crash_loop: Option<CrashLoop>,
     /// The member's furthest progress in its Pod without serving, and when it got there.
     progress: Option<(Uid, Progress, Time)>,
+    starts: StartsWatch,
     /// Whether the member was receiving a raft snapshot when its facts were last built.
     received: bool,
     /// Since when a refusal has kept the member without a Pod.
@@ -47,6 +48,8 @@ pub(super) struct Observations<'a> {
     pub defragmented: Option<&'a Defragmented>,
     /// Whether another member is sending it a raft snapshot.
     pub receiving: bool,
+    /// Whether the cluster took no writes in the last situation.
+    pub is_outage: bool,
 }
 
 impl Observations<'_> {
@@ -84,6 +87,14 @@ impl MemberTimers {
         self.crash_loop = pod.map(|pod| CrashLoop::after(self.crash_loop.take(), pod, now));
         let (probe, serving_since) = observations.probe(observed);
         self.track_progress(observed, probe.as_ref(), observations.receiving, now);
+        let stalled_since = self.progress.as_ref().map(|(_, _, since)| *since);
+        self.starts.observe(
+            observed,
+            stalled_since,
+            probe.as_ref().is_some_and(Probe::serves),
+            observations.is_outage,
+            now,
+        );
         let attempts = Some(&own.attempts).filter(|attempts| !attempts.are_outdated(&observed.member));
         let refused = attempts.and_then(|attempts| attempts.refused.clone());
         self.refused_since = (pod.is_none() && refused.is_some()).then(|| self.refused_since.unwrap_or(now));
@@ -105,7 +116,8 @@ impl MemberTimers {
             node_deleted: None,
             last_up: self.last_up.clone(),
             crash_loop_at: self.crash_loop.as_ref().and_then(CrashLoop::at),
-            no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
+            no_progress_since: stalled_since.or(self.refused_since),
+            starts: self.starts.seen.clone(),
             defragmenting: observations.defragmenting,
             metadata_drift: observed.metadata_drift.clone(),
         };

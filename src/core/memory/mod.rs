@@ -13,6 +13,7 @@ mod member_timers;
 mod observer;
 mod record;
 mod sizes;
+mod starts;
 mod supervisor;
 
 pub use cluster::ClusterMemory;

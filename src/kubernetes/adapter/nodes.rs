@@ -46,7 +46,10 @@ impl Kubernetes {
             let of = observed.members.iter().find(|of| of.member.uid == *uid)?;
             self.pvc_of(key, of)?.spec.as_ref()?.volume_name.clone()
         };
-        self.0.stores.nodes(key, &target, members.collect(), &search, volume_of)
+        let is_paused = observed.cluster.present().is_some_and(|cluster| cluster.recorded.pause().is_some());
+        let paused =
+            cluster.status.as_ref().and_then(|status| status.observed.as_ref()).filter(|_| is_paused);
+        self.0.stores.nodes(key, &target, paused, members.collect(), &search, volume_of)
     }
 
     fn pvc_of(&self, key: &ClusterKey, of: &ObservedMember) -> Option<Arc<PersistentVolumeClaim>> {

@@ -69,6 +69,8 @@ pub(crate) struct Search {
 #[derive(Debug)]
 struct Interest {
     placement: Placement,
+    /// The target's placement, while a rollout is paused.
+    paused: Option<Box<Placement>>,
     members: Vec<(Uid, String)>,
     /// Where counts stop.
     enough: usize,
@@ -99,6 +101,7 @@ impl Interest {
         let has_member = self.members.iter().any(|(_, node)| node == name);
         let differs = |holds: &dyn Fn(&NodeFacts) -> bool| old.is_some_and(holds) != new.is_some_and(holds);
         before != self.counts()
+            || self.paused.as_ref().is_some_and(|target| differs(&|node| target.can_use(name, node)))
             || (self.searches && differs(&|node| self.placement.can_use(name, node)))
             || self.volumes.values().any(|volume| differs(&|node| volume.reaches(name, node)))
             || (has_member && self.placement.view(name, old) != self.placement.view(name, new))
@@ -122,10 +125,28 @@ impl Nodes {
             .iter()
             .map(|(uid, name)| (uid.clone(), placement.view(name, self.all.get(name))))
             .collect();
-        let interest = Interest { placement, members, enough, usable, searches: false, volumes };
+        let interest =
+            Interest { placement, paused: None, members, enough, usable, searches: false, volumes };
         let [usable_nodes, usable_zones] = interest.counts();
         self.clusters.insert(key.clone(), interest);
-        self.synced.then_some(NodesView { of_members, usable_nodes, usable_zones, ..NodesView::default() })
+        let none_for_target = usable_nodes == 0;
+        self.synced.then_some(NodesView {
+            of_members,
+            usable_nodes,
+            none_for_target,
+            usable_zones,
+            ..NodesView::default()
+        })
+    }
+
+    /// Whether no node matches the target of a paused rollout. A node that comes to match it wakes the cluster.
+    fn lacks_node_for(&mut self, key: &ClusterKey, target: &ObservedClusterSpec) -> bool {
+        let placement = Placement::of(target);
+        let lacks_one = !self.all.iter().any(|(name, node)| placement.can_use(name, node));
+        if let Some(interest) = self.clusters.get_mut(key) {
+            interest.paused = Some(Box::new(placement));
+        }
+        lacks_one
     }
 
     /// Adds the free nodes and the volumes to the cluster's last view. `volume_of` names a member's PersistentVolume.
@@ -244,6 +265,7 @@ impl Stores {
         &self,
         key: &ClusterKey,
         target: &ObservedClusterSpec,
+        paused: Option<&ObservedClusterSpec>,
         members: Vec<(Uid, String)>,
         search: &Search,
         volume_of: impl Fn(&Uid) -> Option<String>,
@@ -256,6 +278,9 @@ impl Stores {
             });
         }
         let mut view = nodes.view(key, target, members)?;
+        if let Some(paused) = paused {
+            view.none_for_target = nodes.lacks_node_for(key, paused);
+        }
         nodes.search(key, &mut view, search, volume_of);
         Some(view)
     }

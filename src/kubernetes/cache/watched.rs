@@ -221,6 +221,7 @@ impl Watched for Pod {
             phase: status.phase,
             reason: status.reason,
             message: status.message,
+            nominated_node_name: status.nominated_node_name,
             pod_ip: status.pod_ip,
             pod_ips: status.pod_ips,
             conditions: status.conditions,

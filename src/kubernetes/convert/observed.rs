@@ -330,6 +330,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
             || never_starts,
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
+        nominated: status.nominated_node_name.as_ref().is_some_and(|name| !name.is_empty()),
         zone: object.labels().get(labels::ZONE).cloned(),
         started: container.and_then(|c| c.started).unwrap_or(false),
         ready: is_ready(object) && restore.is_none(),

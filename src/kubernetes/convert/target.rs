@@ -36,6 +36,7 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
             generation: retry.generation.unsigned_abs(),
             attempts: retry.attempts.unsigned_abs(),
             after: from_api(&retry.after),
+            crashed: retry.crashed,
         }),
         rollback: good.rollback.as_ref().map(|rollback| Rollback {
             generation: rollback.generation.unsigned_abs(),
@@ -87,6 +88,7 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
                 generation: signed(retry.generation),
                 attempts: i32::try_from(retry.attempts).unwrap_or(i32::MAX),
                 after: to_api(retry.after),
+                crashed: retry.crashed,
             }),
             rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
                 generation: signed(rollback.generation),
@@ -321,7 +323,8 @@ mod tests {
             member: "db-a".into(),
             why: "out of memory".into(),
         };
-        let retry = Retry { generation: 7, attempts: 2, after: Time(1_767_225_600_000) };
+        let retry =
+            Retry { generation: 7, attempts: 2, after: Time(1_767_225_600_000), crashed: Some(false) };
         let failed = LastGood { retry: Some(retry), rollback: Some(rollback), ..last_good };
         let mut record = ClusterRecord { last_good: Some(Box::new(failed)), ..accepting(&cluster) };
         let next = blueprint(&mut record);

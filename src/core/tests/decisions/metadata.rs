@@ -82,12 +82,29 @@ fn an_outage_does_not_give_untried_metadata_to_all_members() {
 }
 
 #[test]
-fn metadata_goes_back_after_a_minute_if_the_quorum_needs_the_member() {
+fn metadata_goes_back_within_seconds_if_the_quorum_needs_the_member() {
     let mut s = labelled(3);
     evict(&mut s, 1, injected());
     stop(&mut s, 2, None);
     s.members[2].pod = Presence::Absent;
-    assert_eq!(seconds_until_rollback(s), Some(60));
+    assert_eq!(seconds_until_rollback(s), Some(23));
+}
+
+#[test]
+fn metadata_is_not_blamed_for_an_absent_node_or_a_crash_and_stays_when_other_settings_go_back() {
+    for trouble in [PodFailure::Unschedulable("no node".into()), PodFailure::OutOfMemory] {
+        let mut s = labelled(3);
+        (0..3).for_each(|n| evict(&mut s, n, Some(trouble.clone())));
+        assert_eq!(seconds_until_rollback(s), None);
+        let mut s = labelled(3);
+        edit(&mut s, bad);
+        let n = restart(&mut s);
+        stop(&mut s, n, Some(trouble));
+        pass(&mut s, 900);
+        assert_eq!(restart(&mut s), n);
+        let has = &s.members[n].member.blueprint;
+        assert_eq!((has.pod.as_str(), has.metadata.as_str()), ("p", "new"));
+    }
 }
 
 #[test]
@@ -213,7 +230,7 @@ fn a_member_that_goes_back_gets_its_labels_as_soon_as_etcd_runs() {
 #[test]
 fn a_retry_ends_as_soon_as_one_pod_works_with_the_label() {
     let mut s = labelled(3);
-    evict(&mut s, 1, Some(PodFailure::Unschedulable("no node".into())));
+    evict(&mut s, 1, injected());
     pass(&mut s, 900);
     let mut restarted = vec![];
     for _ in 0..60 {
@@ -263,7 +280,7 @@ fn a_sidecar_that_is_unready_for_a_moment_restarts_and_pauses_nothing() {
 }
 
 #[test]
-fn a_member_that_has_gone_back_is_not_restarted_for_its_slow_sidecar() {
+fn a_member_that_has_gone_back_loses_the_new_metadata_only_if_its_sidecar_stays_unready() {
     let mut s = healthy(1);
     edit(&mut s, |b| (b.pod, b.metadata) = ("bad".into(), "new".into()));
     patch(&mut s);
@@ -274,6 +291,8 @@ fn a_member_that_has_gone_back_is_not_restarted_for_its_slow_sidecar() {
     serve(&mut s, 0);
     await_sidecar(&mut s, 0);
     patch(&mut s);
-    pass(&mut s, 3_600);
+    pass(&mut s, 59);
     assert_eq!(next(&s), None);
+    pass(&mut s, 3_600);
+    assert_eq!((restart(&mut s), s.members[0].member.blueprint.metadata.as_str()), (0, ""));
 }

@@ -24,7 +24,7 @@ use etcd_operator_core::{
     view::{InPlaceRequest, JoinInstruction, PodFailure, PodView, Presence, Restore, SnapshotState},
 };
 
-use crate::fixtures::*;
+use crate::{fixtures::*, steps};
 
 const RESTORED: ClusterId = ClusterId(8);
 
@@ -417,6 +417,32 @@ fn a_cluster_that_serves_is_not_stopped_while_the_pod_of_a_member_may_never_end(
         s.members = vec![dead(0), dead(1), dead(2)];
         assert_ne!(next(&s), Some(stage));
     }
+}
+
+#[test]
+fn a_dead_cluster_waits_for_a_terminating_pod_before_fencing() {
+    let mut s = at(RestoreStage::Saving);
+    s.members = vec![dead(0), dead(1), dead(2)];
+    assert_eq!(next(&s), Some(RestoreStage::Fencing));
+    s.members[2] = terminating(2);
+    assert_eq!(next(&s), Some(RestoreStage::Saving));
+}
+
+#[test]
+fn no_retry_in_an_outage_discards_the_member_of_a_pending_restore() {
+    let stays_paused = |is_requested: bool| {
+        let mut s = asked();
+        let request = s.cluster.in_place.take();
+        steps::edit(&mut s, |b| b.pod = "more memory".into());
+        let tries = steps::restart(&mut s);
+        (0..3).for_each(|n| steps::crash_loop(&mut s, n));
+        s.cluster.in_place = request.filter(|_| is_requested);
+        steps::record(&mut s);
+        s.members[tries].member.blueprint = blueprint();
+        (0..3).for_each(|_| steps::record(&mut s));
+        s.rollback().is_some()
+    };
+    assert_eq!([true, false].map(stays_paused), [true, false]);
 }
 
 /// A voter whose Pod has been Terminating since `NOW`. Its etcd has exited.

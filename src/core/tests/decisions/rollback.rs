@@ -6,6 +6,7 @@ use etcd_operator_core::{
     action::{ClusterDecision, MemberDecision, Wait},
     condition::ConditionStatus,
     etcd::Probe,
+    nodes::NodesView,
     reason::Reason,
     record::LastGood,
     situation::*,
@@ -152,6 +153,8 @@ fn a_healthy_member_keeps_the_spec_also_while_it_is_evicted_and_the_rollout_ends
     stop(&mut evicted, 1, Some(PodFailure::Unschedulable("no node".into())));
     assert_eq!((settle(&mut evicted), s.members[1].member.blueprint.pod.as_str()), (0, "bad"));
     pass(&mut s, 60);
+    assert_eq!(settle(&mut s), 0, "no member has run with the spec for ten minutes");
+    pass(&mut s, 540);
     assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (2, None));
 }
 
@@ -181,7 +184,7 @@ fn the_spec_is_tried_again_at_doubling_intervals_and_gets_more_time() {
 }
 
 #[test]
-fn no_attempt_costs_a_write_and_none_follows_the_rollback_of_an_earlier_release() {
+fn no_attempt_after_a_crash_costs_a_write_and_none_follows_the_rollback_of_an_earlier_release() {
     for voters in [1, 2] {
         let mut s = healthy(voters);
         edit(&mut s, bad);
@@ -189,7 +192,7 @@ fn no_attempt_costs_a_write_and_none_follows_the_rollback_of_an_earlier_release(
         crash_loop(&mut s, n);
         assert_eq!((settle(&mut s), lasts(&mut s, 60)), (1, None));
         stop(&mut s, n, Some(PodFailure::Unschedulable("its node reboots".into())));
-        pass(&mut s, 899);
+        pass(&mut s, 20);
         assert!(s.rollback().is_some());
         crash_loop(&mut s, n);
         assert_eq!(lasts(&mut s, 1), Some(1), "no write is taken anyway");
@@ -200,6 +203,109 @@ fn no_attempt_costs_a_write_and_none_follows_the_rollback_of_an_earlier_release(
     let mut earlier = rolled_back();
     earlier.cluster.recorded.last_good.as_mut().unwrap().retry = None;
     assert_eq!([lasts(&mut one_away, 60), lasts(&mut earlier, 60)], [None; 2]);
+}
+
+/// The only member has gone back, because its Pod had no node.
+fn only_member_had_no_node(nodes: NodesView) -> ClusterSituation {
+    let mut s = ClusterSituation { nodes, ..healthy(1) };
+    edit(&mut s, bad);
+    restart(&mut s);
+    stop(&mut s, 0, Some(PodFailure::Unschedulable("no node".into())));
+    assert_eq!(takes(s.clone()), Some(45));
+    pass(&mut s, 45);
+    assert_eq!(settle(&mut s), 1);
+    s
+}
+
+#[test]
+fn the_only_member_tries_again_when_a_node_matches_or_else_after_ten_minutes() {
+    let mut unknown = only_member_had_no_node(NodesView::default());
+    assert_has(&report(&unknown).progressing.message, &["tries again later, which stops writes"]);
+    assert_eq!(lasts(&mut unknown, 60), Some(600));
+    let mut s = only_member_had_no_node(NodesView { none_for_target: true, ..NodesView::default() });
+    assert_has(&report(&s).progressing.message, &["tries again when a node matches"]);
+    assert_eq!(lasts(&mut s.clone(), 60), None);
+    pass(&mut s, 10);
+    s.nodes.none_for_target = false;
+    assert_eq!(lasts(&mut s, 1), Some(1));
+}
+
+#[test]
+fn a_pause_that_15dba874_has_recorded_never_stops_the_only_member() {
+    let mut s = only_member_had_no_node(NodesView::default());
+    s.cluster.recorded.last_good.as_mut().unwrap().retry.as_mut().unwrap().crashed = None;
+    assert_eq!((lasts(&mut s, 600), next(&s)), (None, None));
+}
+
+#[test]
+fn a_member_that_has_crashed_with_new_settings_holds_the_next_one_for_ten_minutes() {
+    let mut s = tried(bad, None);
+    serve(&mut s, 1);
+    s.members[1].starts.crashed = Some(s.now);
+    pass(&mut s, 599);
+    assert_eq!((next(&s), s.rollback()), (None, None));
+    assert_has(
+        &report(&s).progressing.message,
+        &["crashed with the new settings", "member m1", "10 minutes"],
+    );
+    let mut corrected = s.clone();
+    edit(&mut corrected, |b| b.pod = "more memory".into());
+    pass(&mut s, 1);
+    assert_eq!([next(&corrected), next(&s)], [Some(1), Some(2)]);
+}
+
+#[test]
+fn a_pod_that_preempts_others_outlasts_their_grace_period_in_an_outage() {
+    let mut s = tried(bad, Some(PodFailure::Unschedulable("Insufficient cpu".into())));
+    stop(&mut s, 2, None);
+    let pod = pod_of(&mut s.members[1]);
+    (pod.node, pod.ip, pod.nominated) = (None, None, true);
+    assert_eq!(takes(s), Some(60));
+}
+
+#[test]
+fn the_only_member_does_not_restart_for_a_successor_that_other_pods_keep_out() {
+    let mut s = cluster(1, vec![voter(0), joined(3)]);
+    edit(&mut s, |b| b.pod = "another pool".into());
+    s.members[1].member.blueprint = target(&s);
+    stop(
+        &mut s,
+        1,
+        Some(PodFailure::Unschedulable("didn't satisfy existing pods anti-affinity rules".into())),
+    );
+    pass(&mut s, 600);
+    assert_ne!(next(&s), Some(0));
+}
+
+#[test]
+fn etcd_that_loads_its_database_after_a_crash_gets_its_time_in_an_outage() {
+    let mut s = healthy(1);
+    edit(&mut s, bad);
+    restart(&mut s);
+    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    s.members[0].crash_loop_at = None;
+    let mut loading = s.clone();
+    pod_of(&mut loading.members[0]).running = true;
+    assert_eq!([s, loading].map(takes), [Some(45), Some(900)]);
+}
+
+#[test]
+fn two_voters_restart_beside_a_stalled_member_only_on_request_or_if_they_keep_it_out() {
+    let restarts = |why: &str, request: Option<&str>| {
+        let mut s = cluster(3, vec![voter(0), voter(1), joined(3)]);
+        s.cluster.restart = request.map(Into::into);
+        edit(&mut s, |b| b.pod = "relaxed".into());
+        (s.members[2].member.blueprint, s.members[2].member.restart) =
+            (target(&s), s.cluster.restart.clone());
+        stop(&mut s, 2, Some(PodFailure::Unschedulable(why.into())));
+        pass(&mut s, 60);
+        next(&s)
+    };
+    let kept_out = "0/2 nodes are available: 2 node(s) didn't satisfy existing pods anti-affinity rules.";
+    assert_eq!(
+        [restarts("no node", None), restarts("no node", Some("now")), restarts(kept_out, None)],
+        [None, Some(1), Some(1)]
+    );
 }
 
 #[test]
@@ -424,11 +530,11 @@ fn a_revert_keeps_the_last_good_spec_while_a_member_is_ahead() {
 }
 
 #[test]
-fn a_pending_member_goes_back_after_a_minute_if_another_fault_costs_the_quorum() {
+fn a_pending_member_goes_back_within_seconds_if_another_fault_costs_the_quorum() {
     let mut s = tried(bad, Some(PodFailure::Unschedulable("no node".into())));
     stop(&mut s, 2, None);
     s.members[2].pod = Presence::Absent;
-    assert_eq!(takes(s), Some(60));
+    assert_eq!(takes(s), Some(23));
 }
 
 #[test]
@@ -775,7 +881,7 @@ fn a_spec_with_which_etcd_runs_and_never_passes_its_startup_probe_is_taken_back(
 }
 
 #[test]
-fn a_spec_is_tried_again_at_once_if_members_crash_without_it_and_not_in_another_outage() {
+fn a_spec_is_tried_again_at_once_if_members_fail_without_it_in_an_outage() {
     let stands = |down: &[usize], trouble: Option<PodFailure>| {
         let mut s = rolled_back();
         for n in down {
@@ -788,7 +894,8 @@ fn a_spec_is_tried_again_at_once_if_members_crash_without_it_and_not_in_another_
     let killed = || Some(PodFailure::OutOfMemory);
     assert!(!stands(&[0, 2], killed()) && !stands(&[0, 1, 2], killed()));
     assert!(stands(&[0], killed()), "there is a quorum");
-    assert!(stands(&[0, 2], None) && stands(&[0, 2], Some(PodFailure::Unschedulable("no node".into()))));
+    assert!(stands(&[0, 2], None), "their nodes may be rebooting");
+    assert!(!stands(&[0, 2], Some(PodFailure::Unschedulable("no node".into()))));
     assert!(stands(&[0, 2], Some(PodFailure::CrashLooping("walpb: crc mismatch".into()))));
 }
 

@@ -75,10 +75,12 @@ pub(crate) fn create_with(m: &mut MemberFacts, blueprint: &Blueprint) {
 
 /// Member `n` stops serving now.
 pub(crate) fn stop(s: &mut ClusterSituation, n: usize, trouble: Option<PodFailure>) {
-    let m = &mut s.members[n];
+    let (m, now) = (&mut s.members[n], s.now);
     (m.probe, m.serving_since, m.no_progress_since) = (silent(), None, Some(s.now));
     m.crash_loop_at = Some(s.now + Duration::from_secs(60));
     let pod = pod_of(m);
+    let is_injected = matches!(&trouble, Some(PodFailure::CannotStart(why)) if why.starts_with("injected"));
+    pod.awaits_injected = is_injected.then(|| ("agent".into(), now));
     (pod.ready, pod.started, pod.trouble) = (false, trouble.is_none(), trouble);
 }
 

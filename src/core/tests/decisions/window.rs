@@ -75,6 +75,7 @@ fn a_waiting_edit_reaches_no_member_whose_node_reboots() {
     let rebooted = || Some(PodFailure::CrashLooping("exit 255".into()));
     for down in [&[1][..], &[1, 2], &[0, 1, 2]] {
         for (trouble, seconds) in [(no_node(), 899), (None, 899), (rebooted(), 59)] {
+            let seconds = if down.len() > 1 { 20 } else { seconds };
             let mut s = edited(|b| b.pod = "fits no node".into());
             settle(&mut s);
             down.iter().for_each(|n| stop(&mut s, *n, trouble.clone()));
@@ -85,13 +86,12 @@ fn a_waiting_edit_reaches_no_member_whose_node_reboots() {
 }
 
 #[test]
-fn an_edit_during_an_outage_does_not_wait_for_the_window() {
-    let mut s = edited(|_| {});
+fn an_edit_does_not_wait_for_the_window_once_the_quorum_has_failed_without_it() {
+    let mut s = edited(|b| b.pod = "another node pool".into());
     (0..3).for_each(|n| stop(&mut s, n, no_node()));
-    pass(&mut s, 5);
-    edit(&mut s, |b| b.pod = "another node pool".into());
-    assert_eq!(settle(&mut s), 2, "the window applies again once writes are taken");
-    pass(&mut s, 900);
+    pass(&mut s, 23);
+    assert_eq!(settle(&mut s), 2, "the third member may yet come back");
+    pass(&mut s, 37);
     assert_eq!(settle(&mut s), 1);
 }
 

@@ -98,6 +98,11 @@ mod slow {
     }
 
     #[test]
+    fn the_yardstick_holds_after_three_events() {
+        Search { clusters: &[(1, 0), (3, 0)], events: &EVENTS[..10], depth: 3, gaps: &[5, 100] }.passes();
+    }
+
+    #[test]
     #[ignore = "takes many minutes"]
     fn the_yardstick_holds_after_any_two_events_in_larger_and_slower_clusters() {
         let clusters = &[(1, 75), (2, 75), (3, 75), (4, 0), (5, 0)];

@@ -486,6 +486,9 @@ impl World {
         let all: Vec<M> = self.server.pods.iter().map(|p| p.m).collect();
         for m in all {
             let ends = self.chance.below(8) as u32;
+            if ends > 0 && self.server.pod(m).is_some_and(|p| p.view.started) {
+                self.note_crash(m, false);
+            }
             self.server.edit_pod(m, |p| {
                 p.view.restarts += if p.view.started { ends } else { 0 };
                 p.ends = 0;

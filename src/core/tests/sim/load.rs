@@ -392,7 +392,8 @@ impl World {
             let volume = volume.max(self.server.target().and_then(|target| target.size).unwrap());
             let entries = has.snapshot_count.unwrap_or(disk::SNAPSHOT_COUNT) * has.max_request;
             // The status warns of a quota that the volume does not hold, and of a count that cannot fall while a voter is away.
-            let is_held = has.max_request > 2 * MIB && has.snapshot_count == Some(170);
+            let is_held =
+                has.max_request > 2 * MIB && has.snapshot_count.is_some_and(|n| (100..=170).contains(&n));
             !is_held
                 && self.file(p) <= disk::held(volume, has.wal_bytes())
                 && self.file(p) + entries + 3 * 64 * MIB > volume

@@ -15,6 +15,7 @@ use etcd_operator_core::{
     observed::{ObservedCluster, ObservedMember},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
+    spec::Blueprint,
     time::Time,
     window::MaintenanceWindow,
 };
@@ -87,9 +88,15 @@ impl World {
             )
         };
         let of_members = seen.members.iter().map(node).collect();
-        let has_no_pool = self.server.target().is_some_and(|target| self.has_no_pool(&target.pod));
-        let usable_nodes = if has_no_pool { 0 } else { 9 };
-        memory.set_nodes(NodesView { of_members, usable_nodes, ..NodesView::default() }, self.now);
+        let lacks_pool = |revision: &Blueprint| self.has_no_pool(&revision.pod);
+        let recorded = self.server.cluster.as_ref().map(|cluster| &cluster.view.recorded);
+        let usable_nodes =
+            if recorded.and_then(|it| it.revision()).is_some_and(|it| lacks_pool(&it)) { 0 } else { 9 };
+        let none_for_target = self.server.target().is_some_and(|target| lacks_pool(&target));
+        memory.set_nodes(
+            NodesView { of_members, usable_nodes, none_for_target, ..NodesView::default() },
+            self.now,
+        );
         memory.set_window(match self.calendar.as_ref().is_some_and(|calendar| calendar.closed) {
             true => MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() },
             false => MaintenanceWindow::Open,
@@ -123,7 +130,7 @@ impl World {
                             && m.member.blueprint.pod == good.blueprint.pod
                     }) && !health::broken_links(s).is_empty()
                 });
-                let is_requested = s.member(name).is_some_and(|m| m.member.restart != s.cluster.restart);
+                let is_requested = s.members.iter().any(|m| m.member.restart != s.cluster.restart);
                 if s.members.iter().all(is_well)
                     && !is_requested
                     && !s.has_alarm(Alarm::NoSpace)

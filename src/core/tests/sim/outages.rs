@@ -30,7 +30,7 @@ pub(crate) const NEW: &str = "memory 4";
 pub(crate) const LATE: &str = "memory 5";
 
 /// Enough for the retries after an hour of faults.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(48 * 3_600);
+const ARRIVES_WITHIN: Duration = Duration::from_secs(12 * 3_600);
 
 /// What a user, a client or the platform does. A fault that happens a second time ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,6 +146,8 @@ impl World {
         let voters = self.voters();
         let (first, last) = (voters[0], voters[voters.len() - 1]);
         match event {
+            // Alone, a member would prove these settings.
+            Event::Edit(REFUSES_PEERS) if voters.len() == 1 => {}
             Event::Edit(pod) => self.set_pod(pod),
             Event::Revert => self.edit_rest(|spec| {
                 (spec.pod, spec.metadata) = (OLD.into(), spec.metadata.replace(AGENT, ""));
@@ -161,6 +163,7 @@ impl World {
             Event::Restart => {
                 let request = format!("at {:?}", self.now);
                 self.server.edit_cluster(|c| c.view.restart = Some(request));
+                self.load().yardstick.requested = self.server.members.iter().map(|o| o.m).collect();
                 self.start_yardstick_over();
             }
             Event::Window => self.toggle_window(),
@@ -298,7 +301,7 @@ mod scripts {
 
     #[test]
     fn a_new_pool_that_takes_90_s_ends_the_outage_of_the_old_one() {
-        for voters in [1, 2, 3, 5, 7] {
+        for voters in [3, 1, 2, 5, 7] {
             run(voters, &[(Pool(OLD), 5), (Edit(LATE), 90), (Pool(LATE), 0)]);
             run(voters, &[(Edit(LATE), 15), (Pool(OLD), 75), (Pool(LATE), 0)]);
             run(voters, &[(Pool(OLD), 5), (Edit(LATE), 7_200), (Pool(LATE), 0)]);
@@ -332,22 +335,22 @@ mod scripts {
     }
 
     #[test]
+    fn a_refused_edit_holds_back_no_larger_quota() {
+        run(1, &[(Edit(NOT_ADMITTED), 5), (Full, 0)]);
+    }
+
+    #[test]
     fn a_window_holds_back_no_cure() {
         run(3, &[(Window, 5), (Edit(NEW), 60), (Pool(OLD), 0)]);
     }
 
     #[test]
     fn a_short_outage_lets_no_bad_edit_through_the_window() {
-        let w = run(3, &[(Window, 5), (Edit(NO_NODE), 60), (Pool(OLD), 15), (Pool(OLD), 60)]);
-        assert!(
-            w.server
-                .members
-                .iter()
-                .all(|o| o.view.generation == w.server.members[1].view.generation || o.view.seed)
-        );
-        let mut w = run(3, &[(Window, 5), (Edit(NO_NODE), 60), (Pool(OLD), 120), (Pool(OLD), 120)]);
-        let all_serve = w.etcd.processes.len() == 3;
-        w.require(all_serve, "the edit keeps a member down");
+        for seconds in [15, 120] {
+            let mut w = run(3, &[(Window, 5), (Edit(NO_NODE), 60), (Pool(OLD), seconds), (Pool(OLD), 40)]);
+            let all_run = w.etcd.processes.len() == 3;
+            w.require(all_run, "the edit keeps a member down");
+        }
     }
 
     #[test]

@@ -386,7 +386,7 @@ fn more_memory_ends_the_failures_of_a_defragmentation() {
 fn a_minor_is_reverted_after_etcd_has_migrated_the_data() {
     converges(
         EDITS.start,
-        8,
+        51,
         &[|at| {
             let is_migrated = at.w.load.as_ref().is_some_and(|load| load.cluster_version == 7);
             let is_reverted =

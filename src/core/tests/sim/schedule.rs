@@ -450,7 +450,7 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         && !w.needs_a_person()
         && w.adoptable().unwrap_or_else(|| w.recoverable() || w.salvageable().is_some());
     let must = w.restore_if_lost(must);
-    let mut idle = 0;
+    let (mut idle, mut has_waited) = (0, false);
     // A change of TLS is several rollouts.
     let rounds = if w.tls_transitions.is_some() || w.rotations.is_some() || w.load.is_some() {
         4 * ROUNDS
@@ -472,6 +472,7 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         }
         // Where nothing moves, only time can help: the 5 s rule, a doubt.
         idle = if moved || w.owes_writes() { 0 } else { idle + 1 };
+        has_waited &= !moved;
         // Not at each round, or no turn of the guard would end in its time.
         let sent = on_their_way(w);
         // The backoff after a failed defragmentation starts at ten minutes. To a request, an hour without a reconcile would
@@ -502,6 +503,12 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
             idle = 0;
             continue;
         }
+        // Settings with which etcd has crashed must first run for ten minutes.
+        if idle > 28 && w.last_good().is_some() && !std::mem::replace(&mut has_waited, true) {
+            w.pass(600_000);
+            idle = 0;
+            continue;
+        }
         // A request that cannot act has yet to expire.
         if idle > 3 && is_requested && rests() {
             w.pass(120_000);
@@ -510,7 +517,8 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         if idle > 28 || (idle > 3 && rests()) {
             let unfinished = w.unfinished();
             if let (Some(what), true) = (&unfinished, must) {
-                w.violated(|| format!("it stands still and is not done: {what}"));
+                let status = w.operator.as_mut().and_then(|op| op.status(w.now));
+                w.violated(|| format!("it stands still and is not done: {what}. {status:?}"));
                 return None;
             }
             if unfinished.is_none() {

@@ -24,7 +24,7 @@ use etcd_operator_core::{
 
 use super::{
     etcd::Process,
-    kube::{PodObj, member_of},
+    kube::{M, PodObj, member_of},
     load::{AGENT, CROWDS, Flaw, MEMORY, USUAL_MEMORY},
     schedule::round,
     world::World,
@@ -57,6 +57,9 @@ pub(crate) struct Cloud {
     /// Whether each delay hits only half of the Pods.
     pub(crate) varies: bool,
     until: BTreeMap<(Uid, Delay), Time>,
+    /// When the node or the Secret comes that a member has asked for with these Pod settings. It comes also if that Pod is deleted, and
+    /// counts until etcd starts with them on that member. A Secret serves the other members too meanwhile.
+    ordered: BTreeMap<(M, String, Delay), Time>,
 }
 
 impl Cloud {
@@ -108,7 +111,19 @@ impl World {
         let Some(cloud) = self.load.as_mut().and_then(|load| load.cloud.as_mut()) else { return false };
         let until = cloud.until.entry((pod.view.uid.clone(), delay)).or_insert_with(|| {
             let seconds = cloud.delays.get(&delay).filter(|_| !cloud.varies || self.chance.percent(50));
-            self.now + Duration::from_secs(seconds.copied().unwrap_or(0))
+            let until = self.now + Duration::from_secs(seconds.copied().unwrap_or(0));
+            if !matches!(delay, Delay::Node | Delay::Secret) {
+                return until;
+            }
+            let settings = &pod.made_from.pod;
+            let is_shared =
+                |key: &(M, String, Delay)| (&key.1, key.2, delay) == (settings, Delay::Secret, Delay::Secret);
+            let until = cloud
+                .ordered
+                .iter()
+                .filter(|(key, _)| is_shared(key))
+                .fold(until, |until, (_, at)| until.min(*at));
+            *cloud.ordered.entry((pod.m, settings.clone(), delay)).or_insert(until)
         });
         self.now < *until
     }
@@ -129,6 +144,8 @@ impl World {
             }
             Some(_) => {
                 self.awaits(pod, Delay::Dns);
+                let cloud = self.load.as_mut()?.cloud.as_mut()?;
+                cloud.ordered.retain(|(m, settings, _), _| (*m, settings) != (pod.m, &pod.made_from.pod));
                 return None;
             }
             None => return None,

@@ -253,6 +253,7 @@ impl Server {
                     ended: false,
                     ip: None,
                     node: None,
+                    nominated: false,
                     zone: None,
                     started: false,
                     ready: false,

@@ -29,6 +29,8 @@ pub(crate) struct Yardstick {
     /// The time without writes since the spec has worked for a quorum, and since the last good revision has.
     waited: [Option<Duration>; 2],
     checked: Time,
+    /// When clients last went without writes.
+    refused: Time,
     /// When a user or a fault last changed the world.
     disturbed: Time,
     /// How much longer than [`QUICK_START`] a Pod may take.
@@ -37,6 +39,8 @@ pub(crate) struct Yardstick {
     has_given_up: bool,
     /// The Pod settings with which etcd has been killed during their rollout, and when that last happened.
     suspects: BTreeMap<String, Time>,
+    /// The members whose restart a user has requested, until their Pods end.
+    pub(crate) requested: Vec<M>,
     /// The Pod settings with which etcd has ever exited.
     pub(crate) crashed_with: Vec<String>,
 }
@@ -57,7 +61,7 @@ impl World {
 
     /// Notes a fault, or its end.
     pub(crate) fn disturb(&mut self) {
-        self.yardstick().disturbed = self.now;
+        self.load.iter_mut().for_each(|load| load.yardstick.disturbed = self.now);
     }
 
     /// Another spec may be the cure, so it is tried at once. A new operator process cannot know how long a Pod has made no progress.
@@ -74,7 +78,8 @@ impl World {
         let has_no_flaw = self.flaw(revision).is_none_or(|flaw| flaw == Flaw::RefusesPeers && is_alone);
         let has_it = |pod: &&std::sync::Arc<PodObj>| !pod.made_from.differs_reversibly(revision);
         let pod = self.server.pod(m).filter(has_it).filter(|pod| !pod.view.deleting);
-        let runs = pod.is_some() && self.etcd.processes.iter().any(|p| p.m == m);
+        // Under NOSPACE each member needs a new Pod.
+        let runs = !self.has_alarm() && pod.is_some() && self.etcd.processes.iter().any(|p| p.m == m);
         // Without an edit in play, the operator leaves a crashed container to the kubelet.
         let is_left_alone = self.last_good().is_none_or(|good| !good.differs_reversibly(&self.spec()));
         let backs_off = pod.and_then(|pod| pod.killed).is_some_and(|(at, n)| self.now.since(at) < backoff(n));
@@ -136,9 +141,14 @@ impl World {
         };
         let voters = self.voters();
         if takes_writes && voters.iter().filter(lasts).count() >= quorum(voters.len()) {
-            (self.yardstick().waited, self.yardstick().has_given_up) = ([None; 2], false);
+            // Each retry of one or two voters continues their outage.
+            let is_retried = voters.len() < 3 && self.last_good().is_some();
+            let has_lasted = now.since(self.yardstick().refused) > Duration::from_secs(75);
+            self.yardstick().has_given_up &= is_retried || !has_lasted;
+            self.yardstick().waited = [None; 2];
             return;
         }
+        self.yardstick().refused = now;
         if !self.fair || self.operator.is_none() || !self.has_space() {
             self.yardstick().waited = [None; 2];
             return;
@@ -169,6 +179,9 @@ impl World {
         let is_quiet = pod.view.node.is_some() && pod.view.trouble.is_none() && !pod.view.ready;
         self.yardstick().has_given_up |= is_quiet && age >= Duration::from_secs(60);
         let (voters, next) = (self.voters(), self.server.member(m).unwrap().view.clone());
+        let is_requested = self.yardstick().requested.contains(&m)
+            && next.restart == self.server.cluster.as_ref().unwrap().view.restart;
+        self.yardstick().requested.retain(|other| *other != m || !is_requested);
         // Each member needs the larger quota, and they restart one at a time.
         if self.has_alarm() && pod.made_from.quota < next.blueprint.quota {
             self.yardstick().waited = [None; 2];
@@ -182,11 +195,13 @@ impl World {
         }
         // With a third voter on its way, the edit need not cost a write.
         let cluster = &self.server.cluster.as_ref().unwrap().view;
-        let grows = voters.len() < cluster.replicas.min(3) || self.server.members.len() > voters.len();
+        let joins = self.server.members.iter().any(|o| o.view.stays() && !voters.contains(&o.m));
+        let grows = voters.len() < cluster.replicas.min(3) || joins;
         let is_needed = !grows || (self.is_crowded() && next.blueprint.pod != CROWDS);
-        let is_edit = next.blueprint.pod == cluster.blueprint.pod || next.blueprint.pod == pod.made_from.pod;
-        let is_requested = cluster.restart.is_some();
-        if !(voters.len() <= 2 && ((is_edit && is_needed) || is_requested)) {
+        let sizes = |blueprint: &Blueprint| (blueprint.quota, blueprint.snapshot_count);
+        let only_goes_back = ![&cluster.blueprint.pod, &pod.made_from.pod].contains(&&next.blueprint.pod)
+            && sizes(&next.blueprint) == sizes(&pod.made_from);
+        if !(voters.len() <= 2 && ((!only_goes_back && is_needed) || is_requested)) {
             self.violated(|| format!("yardstick 2: the restart of m{m} stops writes"));
         }
     }
@@ -195,8 +210,8 @@ impl World {
     pub(crate) fn note_crash(&mut self, m: M, has_served: bool) {
         let Some(pod) = self.server.pod(m).filter(|_| self.load.is_some()).cloned() else { return };
         let settings = &pod.made_from.pod;
-        let is_on_trial =
-            self.last_good().is_some_and(|good| good.pod != *settings) && self.spec().pod == *settings;
+        let is_on_trial = self.last_good().is_some_and(|good| good.pod != *settings)
+            && !self.spec().differs_reversibly(&pod.made_from);
         // No operator sees the crash in a Pod that it is about to replace.
         let is_kept = self.server.member(m).is_some_and(|o| o.view.blueprint.pod == *settings);
         let now = self.now;

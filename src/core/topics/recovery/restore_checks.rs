@@ -54,11 +54,14 @@ enum LaterObstacle<'a> {
     JwtKeyMissing,
 }
 
-/// None for a cluster that does not serve, because it has nothing to lose.
+/// A cluster that does not serve has nothing to lose, so it waits only for a Pod that fencing would wait for too.
 fn later_obstacle(s: &ClusterSituation) -> Option<LaterObstacle<'_>> {
-    let staged = s.staged.as_ref().filter(|_| s.serving() > 0)?;
-    if let Some(obstacle) = s.members.iter().find_map(|m| pod_obstacle(s, m)) {
-        return Some(obstacle);
+    let counts =
+        |obstacle: &LaterObstacle<'_>| s.serving() > 0 || !matches!(obstacle, LaterObstacle::SilentMember(_));
+    let staged = s.staged.as_ref()?;
+    let of_pod = s.members.iter().filter_map(|m| pod_obstacle(s, m)).find(counts);
+    if of_pod.is_some() || s.serving() == 0 {
+        return of_pod;
     }
     let lost = Port::ALL.iter().find_map(|port| {
         let (view, secret) = (s.cluster.tls.port(*port)?, staged.member.blueprint.tls.port(*port));

@@ -5,9 +5,9 @@ use crate::{
     etcd::Alarm,
     evidence::lost_copy,
     guard::Change,
-    health::{is_young, unready_sidecar},
+    health::{awaits_growth, is_on_probation, is_young, unready_sidecar},
     reason::Reason,
-    running::{awaits_restarted, is_out, predates_spec, runs_elsewhere},
+    running::{awaits_restarted, has_come_back, is_out, predates_spec, runs_elsewhere},
     situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
     state::MemberState::BackOff,
     topics::resources::{dry_run, pdb},
@@ -31,8 +31,8 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     if (waits || is_reverted) && !pod.deleting {
         return RestartMethod::Withdraw;
     }
-    // A restart would make the transfer start over.
-    if m.receiving {
+    // A restart would make the transfer start over. And a member that has come back is about to get its revision again.
+    if m.receiving || has_come_back(s, m) {
         return RestartMethod::Later;
     }
     // A Pod that has served will probably serve again. The quorum may need it, and the next Pod may not start.
@@ -54,9 +54,11 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     // The guard does not know that a member which is down restarts without asking, and during NOSPACE waits for no member.
     let another_goes = s.voters().any(is_released) || awaits_restarted(s);
     // Since the permit was given, a stalled learner may have been promoted. It may fail again, and the quorum would need it.
-    let is_unproved =
-        |other: &MemberFacts| other.member.uid != m.member.uid && is_young(s, other, s.cluster.min_ready);
-    let is_early = s.grows_first() || s.voters().any(is_unproved);
+    let is_unproved = |other: &MemberFacts| {
+        other.member.uid != m.member.uid
+            && (is_young(s, other, s.cluster.min_ready) || is_on_probation(s, other))
+    };
+    let is_early = awaits_growth(s, m.member.restart.is_some()) || s.voters().any(is_unproved);
     if m.probe.serves() && (could_not_start || another_goes || (is_early && !cures)) {
         RestartMethod::Later
     } else if pdb::allows_no_restart(s, voters) || unready_sidecar(m).is_some() {

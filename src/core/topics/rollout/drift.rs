@@ -74,9 +74,8 @@ pub(super) fn to_update(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason>
 /// Why the Pod must be replaced: the member's spec is outdated, or the Pod is older than that spec. Labels and annotations count
 /// only in a retry.
 fn renewal(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
-    s.followed()?;
-    let is_retried =
-        s.cluster.recorded.last_good.as_deref().is_some_and(|good| metadata::is_retried(s, good, m));
+    let target = s.followed()?;
+    let is_retried = s.cluster.recorded.pause().is_none() && metadata::needs_new_pod(s, target, m);
     to_update(s, m).or((has_outdated_pod(m) || is_retried).then_some(Reason::SpecChanged))
 }
 

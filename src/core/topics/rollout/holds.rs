@@ -2,16 +2,17 @@
 //!
 //! The guard judges each restart of a working member once more, on a fresh member list.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
 use self::Urgency::{Down, NoRestart, NoSpace, Permitted, Routine};
 use super::{downgrade, drift, log_padding, upgrade};
 use crate::{
     etcd::Alarm,
     evidence::{canary, lost_copy, placement},
+    health::awaits_growth,
     ids::MemberName,
     reason::Reason,
-    running::{has_settings, must_run, up_with},
+    running::{has_settings, must_run, stalled_for, up_with},
     situation::{ClusterSituation, MemberFacts},
     state::MemberState::BackOff,
     view::{PodFailure, Presence},
@@ -71,7 +72,7 @@ pub(super) enum Hold {
     Canary(MemberName),
     MayComeBack,
     RestorePending,
-    GrowsFirst,
+    GrowsFirst { cluster: String },
 }
 
 impl Hold {
@@ -110,9 +111,9 @@ impl fmt::Display for Hold {
             }
             Hold::MayComeBack => write!(f, "the quorum needs it, and it may come back with its current spec"),
             Hold::RestorePending => write!(f, "a restore in place is about to replace it"),
-            Hold::GrowsFirst => write!(
+            Hold::GrowsFirst { cluster } => write!(
                 f,
-                "a restart would stop writes until there are three voters. To restart it anyway, set replicas to the number of voters"
+                "its restart would stop writes, so a new member joins first. If that member cannot join, `kubectl etcd restart {cluster}` restarts the voters anyway"
             ),
         }
     }
@@ -165,17 +166,12 @@ fn pod_not_replaceable(_: &ClusterSituation, update: &Update<'_>) -> Option<Hold
     holds.then_some(Hold::PodNotReplaceable)
 }
 
-/// A member that has failed or is being restarted does not wait, nor does an edit that was made during an outage.
+/// A member that is down does not wait if it has failed or is being restarted, nor if it has stalled and the edit works elsewhere.
 fn outside_window(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
     let m = update.member;
-    // Each edit sets the deadline.
-    let deadline = Duration::from_secs(s.cluster.progress_deadline_seconds);
-    let is_edited = m
-        .no_progress_since
-        .is_some_and(|since| Some(since + deadline) <= s.cluster.recorded.progress_deadline);
-    let can_wait =
-        update.urgency == Routine || (m.member.permit.is_none() && (s.takes_writes() || !is_edited));
-    (s.is_outside_window() && drift::needs_window(update.reason) && can_wait && !m.has_failed())
+    let may_be_cured =
+        update.urgency == Down && (m.member.permit.is_some() || (m.is_stalled() && is_proved(s, m)));
+    (s.is_outside_window() && drift::needs_window(update.reason) && !may_be_cured && !m.has_failed())
         .then_some(Hold::OutsideWindow)
 }
 
@@ -220,9 +216,15 @@ fn jwt_key_missing(s: &ClusterSituation, _: &Update<'_>) -> Option<Hold> {
     lost_copy::lacks_jwt_key(s).then_some(Hold::JwtKeyMissing)
 }
 
-/// Every kubelet would refuse this member's next container too. No dry run shows that.
+/// Every kubelet would refuse this member's next container too, or its image may be as hard to pull. No dry run shows that.
 fn container_refused(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
-    let is_refused = |m: &&MemberFacts| matches!(m.trouble(), Some(PodFailure::Misconfigured(_)));
+    let is_refused = |m: &&MemberFacts| match m.trouble() {
+        Some(PodFailure::Misconfigured(_)) => true,
+        Some(PodFailure::ImagePull(_)) => {
+            m.member.worked_before_restart() && stalled_for(s, m) < s.cluster.pending_timeout
+        }
+        _ => false,
+    };
     let refused = others(s, update).filter(|m| s.is_restarting(m)).find(is_refused)?;
     Some(Hold::ContainerRefused(refused.member.name.clone()))
 }
@@ -281,6 +283,7 @@ fn restore_pending(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
     s.staged.as_ref().filter(|_| update.reason == Reason::SpecChanged).map(|_| Hold::RestorePending)
 }
 
-fn grows_first(s: &ClusterSituation, _: &Update<'_>) -> Option<Hold> {
-    s.grows_first().then_some(Hold::GrowsFirst)
+fn grows_first(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
+    awaits_growth(s, drift::is_restart_requested(s, update.member))
+        .then(|| Hold::GrowsFirst { cluster: s.cluster.name.clone() })
 }

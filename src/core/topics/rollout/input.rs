@@ -4,16 +4,16 @@ use super::{
     drift,
     holds::{self, Hold, Update, Urgency},
     metadata, pod_budget,
-    policy::{self, Member, Revision, Rollout, RolloutPhase, State},
+    policy::{self, Decision, Member, Pause, Phase, Revision, Rollout, Service, State, Symptom},
     volume_expansion,
 };
 use crate::{
     disk,
-    etcd::{Alarm, quorum},
+    etcd::Alarm,
     evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
     health::{self, Direction, Unhealthy},
     reason::Reason,
-    running::{STUCK, has_outdated_pod, is_out, is_up, must_run, predates_metadata},
+    running::{STUCK, has_come_back, has_outdated_pod, is_out, is_up, must_run},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
     state::MemberState,
@@ -31,7 +31,7 @@ pub(super) struct Entry<'a> {
 /// The input of the policy.
 pub(super) struct Input<'a> {
     s: &'a ClusterSituation,
-    phase: RolloutPhase,
+    phase: Phase,
     pub entries: Vec<Entry<'a>>,
 }
 
@@ -52,65 +52,90 @@ impl<'a> Input<'a> {
         Some(Self { s, phase: phase(s, &entries), entries })
     }
 
-    /// The policy's step, if it passes over the members for which `held` holds.
-    pub(super) fn decide(&self, held: impl Fn(&Entry<'a>) -> bool) -> Option<policy::Step> {
+    /// The policy's decision, if it passes over the members for which `held` holds.
+    pub(super) fn decide(&self, held: impl Fn(&Entry<'a>) -> bool) -> Decision {
+        let (s, phase) = (self.s, self.phase);
         let members: Vec<Member> = self.entries.iter().map(|e| Member { held: held(e), ..e.seen }).collect();
-        let (voters, has_quorum) = (self.s.voters().count(), self.s.has_quorum());
-        let has_spare = voters > quorum(voters);
-        // No voter restarts for labels and annotations before they have failed.
-        let is_for_voters =
-            self.phase != RolloutPhase::FirstAttempt || !metadata::is_all_that_differs(self.s);
-        let can_spare = has_spare && is_for_voters && !self.s.is_outside_window();
-        policy::decide(Rollout { members: &members, phase: self.phase, has_quorum, has_spare, can_spare })
+        let is_only_metadata = phase == Phase::FirstAttempt && !health::is_on_trial(s);
+        policy::decide(Rollout {
+            members: &members,
+            phase,
+            service: service(s),
+            has_spare: s.has_spare_voter(),
+            may_restart: !s.is_outside_window() && !is_only_metadata,
+            has_broken_link: !s.cluster.recorded.broken_links.is_empty(),
+        })
     }
 }
 
-fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> RolloutPhase {
-    let Some(good) = s.cluster.recorded.last_good.as_deref() else { return RolloutPhase::FirstAttempt };
-    // New labels and annotations restart nothing, so their trial begins when a Pod that was created with them fails.
-    let fails_with_metadata = |e: &Entry<'_>| e.seen.failed && health::has_new_metadata(s, e.update.member);
-    match (&good.rollback, good.retry) {
-        (Some(_), Some(retry)) if retry.after <= s.now => RolloutPhase::RetryDue,
-        (Some(_), _) => RolloutPhase::Paused,
-        _ if !health::is_on_trial(s) && !entries.iter().any(fails_with_metadata) => RolloutPhase::Proved,
-        (None, Some(_)) => RolloutPhase::Retry,
-        (None, None) => RolloutPhase::FirstAttempt,
+fn service(s: &ClusterSituation) -> Service {
+    if !s.has_quorum() {
+        Service::NoQuorum
+    } else if health::is_unreachable(s) {
+        Service::Unreachable
+    } else if s.has_alarm(Alarm::NoSpace) {
+        Service::ReadsOnly
+    } else {
+        Service::Writes
+    }
+}
+
+fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> Phase {
+    let Some(good) = s.cluster.recorded.last_good.as_deref() else { return Phase::NoWayBack };
+    let mut members = entries.iter().map(|e| e.update.member);
+    // New labels and annotations restart nothing, so their trial begins when admission stops a Pod that has them.
+    let fails_with_metadata = |m: &MemberFacts| {
+        counts_as_failed(s, m) && metadata::may_be_cause(m) && health::has_new_metadata(s, m)
+    };
+    match &good.rollback {
+        Some(_) if s.rollback().is_none() => Phase::Edited,
+        // An earlier release has recorded no retry, or no `crashed`. Its members stay as it would have left them.
+        Some(rollback) => Phase::Paused(Pause {
+            by: members.position(|m| m.member.name == rollback.member && m.member.stays()),
+            backoff_is_over: good.retry.is_some_and(|retry| retry.after <= s.now),
+            is_worth_a_stop: good.retry.is_some_and(|retry| retry.crashed == Some(false))
+                && !s.nodes.none_for_target,
+            has_other_metadata: metadata::can_swap(s),
+            restores: s.staged.is_some()
+                || s.cluster
+                    .recorded
+                    .restore_request
+                    .as_ref()
+                    .is_some_and(|request| request.expired.is_none()),
+        }),
+        None if metadata::is_retried(s, good) => Phase::Retry,
+        None if !health::is_on_trial(s) && !members.any(fails_with_metadata) => Phase::Proved,
+        None if good.retry.is_some() => Phase::Retry,
+        None => Phase::FirstAttempt,
     }
 }
 
 fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) -> Entry<'a> {
-    let (state, failed, due) = (state(s, m), counts_as_failed(s, m), reason(s, m));
+    let (state, due) = (state(s, m), reason(s, m));
     let (revision, is_paused) = (revision(s, wanted, m), s.cluster.recorded.pause().is_some());
     let has_wanted = revision == if is_paused { Revision::LastGood } else { Revision::Target };
     let full = !is_out_of_service(s, m) && may_end_nospace(s, m);
     let urgency = match state {
-        State::Permitted => Urgency::Permitted,
-        State::Failing | State::Down | State::Lost => Urgency::Down,
-        State::Starting | State::Ready if full => Urgency::NoSpace,
-        State::Starting | State::Ready => Urgency::Routine,
+        State::Permitted { .. } | State::Refused | State::CameBack => Urgency::Permitted,
+        State::Down(_) | State::Failed(_) | State::Lost => Urgency::Down,
+        _ if full => Urgency::NoSpace,
+        State::Healthy | State::Starting | State::Impaired(_) | State::Unknown => Urgency::Routine,
     };
     let drift = drift::pod_drift(s, wanted, m);
-    let reason = if failed && !has_wanted { drift } else { due.or(drift) }.unwrap_or(Reason::SpecChanged);
+    let leaves_failure = counts_as_failed(s, m) && !has_wanted;
+    let reason = if leaves_failure { drift } else { due.or(drift) }.unwrap_or(Reason::SpecChanged);
     let update = Update { member: m, reason, urgency };
     let needs_certificates = || drift::certificates_differ(s, &m.member.blueprint.tls, &wanted.tls);
-    // If clients reach no member, it goes back even if it cannot be spared.
-    let is_unreachable = failed && !has_wanted && s.voters().all(|m| health::unready_sidecar(m).is_some());
-    let mut seen = Member {
+    let seen = Member {
         revision,
         state,
-        failed,
-        started: is_up(m) && !awaits_revision(m),
-        stale: is_unreachable || (due.is_some() && (has_wanted || is_paused || needs_certificates())),
         // A voter in memory is replaced instead of restarted, so its successor is the one to try the target.
         joining: !s.is_voter(m) && !m.member.memory,
+        stale: due.is_some() && (has_wanted || is_paused || needs_certificates()),
         full,
         restarted: s.is_voter(m) && is_restarted(s, m),
         held: false,
     };
-    // Without a last good spec, the target is all that could help.
-    if failed && has_wanted && s.cluster.recorded.last_good.is_none() {
-        seen = Member { state: State::Lost, failed: false, restarted: false, ..seen };
-    }
     Entry { seen, update, is_outdated: due.is_some(), hold: holds::first(s, &update) }
 }
 
@@ -138,24 +163,46 @@ fn is_out_of_service(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 fn state(s: &ClusterSituation, m: &MemberFacts) -> State {
-    match is_out_of_service(s, m) {
-        true if m.state == MemberState::Lost => State::Lost,
-        true if m.crashes() || m.probe.status().is_some() => State::Failing,
-        true => State::Down,
-        false if m.pod.present().is_some_and(|pod| pod.deleting) => State::Starting,
-        false if m.awaits_restart() || is_withdrawn(s, m) => State::Permitted,
-        false if counts_as_failed(s, m) && !m.probe.serves() => State::Failing,
-        false if m.member.permit.is_none() && (counts_as_failed(s, m) || unhealthy(s, m).is_none()) => {
-            State::Ready
-        }
-        false => State::Starting,
+    let has_failed = counts_as_failed(s, m);
+    if is_out_of_service(s, m) {
+        return match m.state {
+            MemberState::Lost => State::Lost,
+            _ if has_failed => State::Failed(symptom(m)),
+            _ => State::Down(symptom(m)),
+        };
+    }
+    let is_permitted = m.awaits_restart() || is_withdrawn(s, m);
+    match m.pod.present() {
+        Some(pod) if pod.deleting => State::Unknown,
+        _ if has_come_back(s, m) => State::CameBack,
+        _ if is_permitted && has_failed => State::Refused,
+        _ if is_permitted => State::Permitted { changes_revision: awaits_revision(m) || !is_up(m) },
+        _ if has_failed && !m.probe.serves() => State::Failed(symptom(m)),
+        _ if has_failed && m.member.permit.is_none() => State::Impaired(symptom(m)),
+        _ if m.member.permit.is_none() && unhealthy(s, m).is_none() => State::Healthy,
+        _ if is_up(m) && !awaits_revision(m) => State::Starting,
+        _ => State::Unknown,
     }
 }
 
-/// Why the member is not Ready. A broken link counts against the end that has failed or has an abandoned revision, if only one does.
+fn symptom(m: &MemberFacts) -> Symptom {
+    if metadata::may_be_cause(m) {
+        Symptom::Admission
+    } else if m.crashes() {
+        Symptom::Crashes
+    } else if m.is_kept_out() {
+        Symptom::KeptOut
+    } else if is_up(m) && !awaits_revision(m) {
+        Symptom::Runs
+    } else {
+        Symptom::Pending
+    }
+}
+
+/// Why the member is not healthy. A broken link counts against the end that has failed or has an abandoned revision, if only one does.
 pub(super) fn unhealthy<'a>(s: &'a ClusterSituation, m: &'a MemberFacts) -> Option<Unhealthy<'a>> {
     let is_suspect = |end: &MemberFacts| {
-        end.has_failed() || (health::has_left_good(s, end) && !health::has_target(s, end))
+        end.has_failed() || (health::has_new_settings(s, end) && !health::has_target(s, end))
     };
     let is_of_other = |link: &Direction<'_>| is_suspect(link.from) || is_suspect(link.to);
     health::unhealthy_without(s, m, |link| !is_suspect(m) && is_of_other(link))
@@ -183,11 +230,8 @@ fn rolls(s: &ClusterSituation) -> bool {
 fn revision(s: &ClusterSituation, wanted: &Blueprint, m: &MemberFacts) -> Revision {
     let (has, recorded) = (&m.member.blueprint, &s.cluster.recorded);
     let follows = rolls(s);
-    // A Pod that runs gets labels and annotations in place. They count once a rollout has failed, for a Pod that depends on them.
-    let has_failed_before = recorded.last_good.as_ref().is_some_and(|good| good.retry.is_some());
-    let depends = has_failed_before && m.has_failed() && (!predates_metadata(m) || m.keeps_its_pod());
     let differs = (wanted.differs_reversibly(has) && drift::pod_drift(s, wanted, m).is_some())
-        || (depends && has.metadata != wanted.metadata);
+        || metadata::needs_new_pod(s, wanted, m);
     let is_good = recorded.last_good.as_ref().is_some_and(|good| !good.blueprint.differs_reversibly(has));
     match recorded.pause() {
         _ if follows && has_outdated_pod(m) => Revision::Abandoned,

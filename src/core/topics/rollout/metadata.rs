@@ -15,11 +15,6 @@ pub(super) fn differ(one: &Blueprint, other: &Blueprint) -> bool {
     one.differs_reversibly(other) || one.metadata != other.metadata
 }
 
-/// Whether the target has other labels or annotations than the last good revision, and the same settings.
-pub(super) fn is_all_that_differs(s: &ClusterSituation) -> bool {
-    s.cluster.recorded.last_good.is_some() && !health::is_on_trial(s)
-}
-
 /// Whether the rollout is paused for a failure that labels and annotations may have caused.
 pub(super) fn is_blamed(s: &ClusterSituation) -> bool {
     s.rollback().is_some_and(|(_, pause)| pause.revision == Some(s.cluster.revision(true)))
@@ -35,21 +30,43 @@ pub(super) fn works_with(s: &ClusterSituation, settings: &Blueprint) -> bool {
     s.voters().filter(is_tried).any(|m| health::unhealthy(s, m).is_none())
 }
 
-/// Whether a retry is to restart this member for its labels and annotations.
-pub(super) fn is_retried(s: &ClusterSituation, good: &LastGood, m: &MemberFacts) -> bool {
-    let Some(target) = s.target().filter(|target| target.metadata != good.blueprint.metadata) else {
-        return false;
-    };
-    let lacks_it = m.member.blueprint.metadata != target.metadata || predates_metadata(m);
-    good.retry.is_some() && good.rollback.is_none() && lacks_it && !works_with(s, target)
+/// Whether a retry is under way, and no Pod has worked with the target's labels and annotations yet.
+pub(super) fn is_retried(s: &ClusterSituation, good: &LastGood) -> bool {
+    let is_unproved =
+        |target: &Blueprint| target.metadata != good.blueprint.metadata && !works_with(s, target);
+    good.retry.is_some() && good.rollback.is_none() && s.target().is_some_and(is_unproved)
 }
 
-/// Whether a member that has gone back is refused its Pod. Admission may demand the new labels by now.
-pub(super) fn is_demanded(s: &ClusterSituation) -> bool {
-    let Some((good, _)) = s.rollback().filter(|(_, pause)| !pause.keeps_metadata) else { return false };
-    let has_gone_back = |m: &&MemberFacts| !differ(good, &m.member.blueprint);
+/// Whether the member needs a new Pod for the labels and annotations of `wanted`. That is so only once a rollout has failed: in a
+/// retry, and for a member that may have failed because of its own.
+pub(super) fn needs_new_pod(s: &ClusterSituation, wanted: &Blueprint, m: &MemberFacts) -> bool {
+    let Some(good) = s.cluster.recorded.last_good.as_deref().filter(|good| good.retry.is_some()) else {
+        return false;
+    };
+    let differs = m.member.blueprint.metadata != wanted.metadata;
+    let is_suspect = may_be_cause(m) || (is_blamed(s) && !predates_metadata(m));
+    (is_retried(s, good) && (differs || predates_metadata(m))) || (differs && m.has_failed() && is_suspect)
+}
+
+/// Whether the member's Pod is refused, or waits for an injected container. Labels and annotations are blamed for nothing else.
+pub(super) fn may_be_cause(m: &MemberFacts) -> bool {
+    m.is_refused() || (health::unready_injected(m).is_some() && !predates_metadata(m))
+}
+
+/// Whether the pause before this retry has blamed the labels and annotations: nothing else is on trial, or a voter has the old ones.
+pub(super) fn was_blamed(s: &ClusterSituation) -> bool {
+    let Some(good) = s.cluster.recorded.last_good.as_deref().filter(|good| is_retried(s, good)) else {
+        return false;
+    };
+    !health::is_on_trial(s) || s.voters().any(|m| m.member.blueprint.metadata == good.blueprint.metadata)
+}
+
+/// Whether members that go back can still try other labels and annotations. They get the old ones if the new ones are blamed, and
+/// the new ones again if admission demands them by now.
+pub(super) fn can_swap(s: &ClusterSituation) -> bool {
+    let Some((good, pause)) = s.rollback() else { return false };
     s.target().is_some_and(|target| target.metadata != good.metadata)
-        && s.members.iter().filter(has_gone_back).any(|m| m.has_failed() && m.is_refused())
+        && !(pause.keeps_metadata && is_blamed(s))
 }
 
 /// Whether a member keeps the last good labels and annotations after a failure: until etcd has started, or for the whole pause if

@@ -1,8 +1,8 @@
 //! How a changed spec reaches running members.
 //!
 //! [`super::target`] decides what members are to have, with the help of [`upgrade`], [`budget`] and [`volume_replacement`].
-//! [`input`] reduces the cluster to what the [`policy`] sees, and [`holds`] may say "not yet". [`plan`] carries out the policy's
-//! updates, and [`pause`] records its pauses.
+//! [`input`] classifies the members for the [`policy`], and [`holds`] may say "not yet". [`plan`] carries out the policy's updates,
+//! and [`pause`] records its pauses.
 
 pub(crate) mod budget;
 pub mod downgrade;
@@ -14,7 +14,7 @@ mod metadata;
 pub(crate) mod pause;
 pub(crate) mod plan;
 pub mod pod_budget;
-pub mod policy;
+mod policy;
 pub(crate) mod rollback;
 pub mod upgrade;
 pub(crate) mod volume_expansion;

@@ -5,7 +5,7 @@ use super::{
     holds::{self, Update, Urgency},
     input::{self, Entry, Input},
     metadata,
-    policy::{Revision, State, Step},
+    policy::{self, Decision, Step},
     rollback,
     volume_expansion::{is_growing, is_smaller},
 };
@@ -13,10 +13,12 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Part, Wait, act, delete},
     etcd::Alarm,
     evidence::volume_drift::is_to_be_replaced,
+    health,
     reason::Reason,
     running::must_run,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
+    state::MemberState,
     view::Presence,
 };
 
@@ -80,10 +82,11 @@ fn without_restart<'a>(s: &'a ClusterSituation) -> Option<ClusterDecision> {
 
 /// The policy's next update, of those up to this urgency.
 fn next(s: &ClusterSituation, input: &Input<'_>, up_to: Urgency) -> Option<ClusterDecision> {
-    match input.decide(|e| e.hold.is_some() || e.update.urgency > up_to)? {
-        Step::Update(next) => Some(take(&input.entries.get(next)?.update, Part::Pod)),
-        Step::Restart(next) => Some(restart(s, input.entries.get(next)?.update)),
-        Step::Pause(_) | Step::Resume => None,
+    match input.decide(|e| e.hold.is_some() || e.update.urgency > up_to) {
+        Decision::Step(Step::Update(next)) => Some(take(&input.entries.get(next)?.update, Part::Pod)),
+        Decision::Step(Step::Restart(next)) => Some(restart(s, input.entries.get(next)?.update)),
+        // The status records the other steps.
+        Decision::Step(_) | Decision::Wait(_) => None,
     }
 }
 
@@ -92,7 +95,13 @@ fn restart(s: &ClusterSituation, update: Update<'_>) -> ClusterDecision {
     let has = &update.member.member.blueprint;
     let is_ahead = |(good, _): &(&Blueprint, _)| (&good.pod, good.version) != (&has.pod, has.version);
     let Some(target) = s.cluster.recorded.pause().filter(is_ahead).and(s.target()) else {
-        return take(&update, Part::Pod);
+        // The permit must not suggest that the Pod lacks the revision on trial.
+        let is_for_quota = update.reason == Reason::SpecChanged
+            && health::is_on_trial(s)
+            && health::has_target(s, update.member)
+            && s.target().is_some_and(|target| target.settings_differ(has));
+        let reason = if is_for_quota { Reason::QuotaChanged } else { update.reason };
+        return take(&Update { reason, ..update }, Part::Pod);
     };
     let reason = match update.reason {
         Reason::SpecChanged | Reason::VersionDiffers if has.quota != target.quota => Reason::QuotaChanged,
@@ -151,26 +160,29 @@ pub(crate) fn for_survivor(s: &ClusterSituation, m: &MemberFacts) -> Option<Clus
 
 /// What the next update waits for. None if there is none, or one can be made.
 pub(crate) fn held(s: &ClusterSituation) -> Option<String> {
-    let input = Input::of(s).filter(|input| input.decide(|e| e.hold.is_some()).is_none())?;
-    let first = input.entries.iter().filter(|e| is_waiting(e)).min_by_key(|e| e.update.urgency)?;
-    let name = &first.update.member.member.name;
-    let others = input.entries.iter().filter(|e| e.update.member.member.name != *name && !e.seen.joining);
-    let cause = |other: &Entry<'_>| {
-        let m = other.update.member;
-        let tries = other.seen.revision == Revision::Target && other.seen.state != State::Ready;
-        match first.update.urgency {
-            Urgency::Down => {
-                tries.then(|| format!("the spec has not worked on member {} yet", m.member.name))
-            }
-            _ if m.keeps_its_pod() => Some(format!("member {} goes first", m.member.name)),
-            Urgency::NoSpace if !other.seen.restarted => None,
-            _ if s.is_restarting(m) => Some(format!("member {} is being restarted", m.member.name)),
-            _ => input::unhealthy(s, m).map(|why| why.to_string()),
+    let input = Input::of(s)?;
+    let Decision::Wait(waits) = input.decide(|e| e.hold.is_some()) else { return None };
+    let waits = waits.into_iter().filter_map(|(n, wait)| Some((input.entries.get(n)?, wait)));
+    let (first, wait) = waits.filter(|(e, _)| is_waiting(e)).min_by_key(|(e, _)| e.update.urgency)?;
+    let member = |n: usize| input.entries.get(n).map(|e| e.update.member);
+    let cause = match wait {
+        policy::Wait::Held => first.hold.as_ref()?.to_string(),
+        policy::Wait::NotHealthy(n) => describe_unhealthy(s, member(n)?)?,
+        policy::Wait::Untried(n) => {
+            format!("the spec has not worked on member {} yet", member(n)?.member.name)
         }
+        policy::Wait::KeepsItsTurn => "it may yet serve with its current spec".into(),
+        policy::Wait::Needed => "its restart would stop writes".into(),
     };
-    let mut others: Vec<&Entry<'_>> = others.collect();
-    others.sort_by_key(|e| !s.is_restarting(e.update.member));
-    let cause =
-        first.hold.as_ref().map(ToString::to_string).or_else(|| others.into_iter().find_map(cause))?;
-    Some(format!("the update of member {name} waits. Cause: {cause}"))
+    Some(format!("the update of member {} waits. Cause: {cause}", first.update.member.member.name))
+}
+
+fn describe_unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+    let name = &m.member.name;
+    match &m.state {
+        _ if m.keeps_its_pod() => Some(format!("member {name} goes first")),
+        _ if s.is_restarting(m) => Some(format!("member {name} is being restarted")),
+        MemberState::Failed(why) if m.probe.serves() => Some(why.clone()),
+        _ => input::unhealthy(s, m).map(|why| why.to_string()),
+    }
 }

@@ -1,11 +1,16 @@
-//! The five rules of a rollout. They see only the types of this file, so `tests/policy` can try them in every situation.
+//! The rules of a rollout: which member gets a new Pod next, and when the rollout pauses and resumes.
+//!
+//! An updated member gets the target, or during a pause the last good revision. No rule guesses which of the two is right. A
+//! member keeps its revision until it has [failed](State::Failed) with it, which takes seconds in an outage and minutes otherwise
+//! (see `evidence/patience.rs`). Then it tries the other one. So in an outage the rollout pauses and resumes in turn, until a quorum
+//! runs.
 
-use self::{Revision::*, RolloutPhase::*, State::*};
+use self::{Phase::*, Revision::*, State::*, Symptom::*};
 
-/// Which settings a member has, of those that can be taken back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Revision {
-    /// What the spec asks for.
+/// Which settings a member's spec has, of those that can be taken back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Revision {
+    /// What the EtcdCluster asks for.
     Target,
     /// What all members had before.
     LastGood,
@@ -13,138 +18,371 @@ pub enum Revision {
     Abandoned,
 }
 
-/// In the order of updates. A member that has a node shows at once whether the target works.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum State {
-    /// It still works in its previous Pod, and its restart is permitted.
-    Permitted,
-    /// etcd exits, finds no leader, or has failed to serve.
-    Failing,
-    /// No quorum counts on it: etcd does not run, or does not answer.
-    Down,
-    /// It is down, and no revision would help.
-    Lost,
-    /// It may be serving, and has not been healthy for long enough.
+/// What is known about a member with its revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// It has served for `minReadySeconds`, is linked to its peers, and has not crashed lately with new settings.
+    Healthy,
+    /// etcd runs, and the member is not healthy yet. A learner stays in this state.
     Starting,
-    /// It serves, and has done so for long enough.
-    Ready,
+    /// It serves, but a link or an injected container has stayed broken since it got new settings. That counts as a failure.
+    Impaired(Symptom),
+    /// Its restart is permitted, and it still works in its previous Pod.
+    Permitted {
+        /// Whether that Pod has another revision.
+        changes_revision: bool,
+    },
+    /// Likewise, but the API server would refuse its next Pod. That counts as a failure.
+    Refused,
+    /// It was to go back, but serves in its previous Pod after all, and its restart would stop writes.
+    CameBack,
+    /// It may still be serving: its Pod is terminating, or has not been probed.
+    Unknown,
+    /// It does not serve, and may yet do so.
+    Down(Symptom),
+    /// It does not serve, and its time with this revision is up.
+    Failed(Symptom),
+    /// It does not serve, and no revision would help: its data is gone, or its Pod does not terminate.
+    Lost,
+}
+
+/// How a member's trouble shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Symptom {
+    /// etcd exits.
+    Crashes,
+    /// etcd runs, and lacks a leader or a link.
+    Runs,
+    /// The API server refuses the Pod, or an injected container fails. Only this may come from labels and annotations.
+    Admission,
+    /// The anti-affinity of other Pods keeps the Pod from every node.
+    KeptOut,
+    /// The Pod waits for anything else.
+    Pending,
 }
 
 /// One member.
 #[derive(Debug, Clone, Copy)]
-pub struct Member {
-    /// Its revision.
+pub(super) struct Member {
     pub revision: Revision,
-    /// Its state.
     pub state: State,
-    /// Whether waiting has gone on for long enough to try another revision. A member that serves can fail by a broken link.
-    pub failed: bool,
-    /// Whether etcd runs with this revision.
-    pub started: bool,
+    /// Whether it is to become a further voter. All other members are called voters here.
+    pub joining: bool,
     /// Whether it needs a new Pod whatever its revision: for a requested restart, a quota or certificates.
     pub stale: bool,
-    /// Whether it is to become a further voter.
-    pub joining: bool,
-    /// Whether it serves under the NOSPACE alarm, which its restart may end.
+    /// Whether it works under the NOSPACE alarm, which its restart may end.
     pub full: bool,
-    /// Whether it worked until the operator restarted it, and is not back yet.
+    /// Whether the operator has restarted it while it worked, and it is not back yet.
     pub restarted: bool,
-    /// Whether a hold says "not yet".
+    /// Whether a check in `holds.rs` says "not yet".
     pub held: bool,
 }
 
 /// How far the rollout is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum RolloutPhase {
-    /// There is nothing to go back to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The target is the last good revision.
     Proved,
-    /// No member has failed with the target yet.
+    /// The target is new, and no last good revision is known.
+    NoWayBack,
+    /// The target is new, and no member has failed with it.
     FirstAttempt,
-    /// A member has failed with the target, and the backoff runs.
-    Paused,
-    /// The backoff is over, and the pause is not.
-    RetryDue,
+    /// A member has failed with the target.
+    Paused(Pause),
     /// The target is tried again.
     Retry,
+    /// During a pause, the user has changed the revision or requested a restart.
+    Edited,
+}
+
+/// What matters for the end of a pause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Pause {
+    /// The member that has failed, unless it is leaving or gone.
+    pub by: Option<usize>,
+    pub backoff_is_over: bool,
+    /// Whether a retry is worth a stop of writes: etcd has not crashed with the target, and a node matches it.
+    pub is_worth_a_stop: bool,
+    /// Whether the last good revision has yet to be tried with the other labels and annotations, the old or the new ones.
+    pub has_other_metadata: bool,
+    /// Whether a restore in place is pending. Its first member gets the last good revision, and a retry would discard that member.
+    pub restores: bool,
+}
+
+/// What clients get. Anything but `Writes` is an outage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    Writes,
+    /// The NOSPACE alarm.
+    ReadsOnly,
+    /// Injected containers keep all voters out of the Service.
+    Unreachable,
+    NoQuorum,
 }
 
 /// All that the rules see.
 #[derive(Debug, Clone, Copy)]
-pub struct Rollout<'a> {
-    /// Among equals, the first goes first.
+pub(super) struct Rollout<'a> {
+    /// The member that has been down for longest comes first, and the leader last.
     pub members: &'a [Member],
-    /// The phase.
-    pub phase: RolloutPhase,
-    /// Whether a majority of the voters serve.
-    pub has_quorum: bool,
-    /// Whether there are more voters than a quorum.
+    pub phase: Phase,
+    pub service: Service,
+    /// Whether there are more voters than a quorum: three or more.
     pub has_spare: bool,
-    /// Whether a voter may restart now at no cost: there is a spare one, and the maintenance window is open.
-    pub can_spare: bool,
+    /// Whether a healthy voter may be restarted for the target. False outside the maintenance window. Also false in the first
+    /// attempt of an edit that changes only labels and annotations.
+    pub may_restart: bool,
+    pub has_broken_link: bool,
 }
 
 /// What happens next. Numbers are indices of members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Decision {
+    Step(Step),
+    /// The members that need a new Pod, each with what it waits for. Empty if nothing is to do before the next retry.
+    Wait(Vec<(usize, Wait)>),
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub(super) enum Step {
     /// The member gets a new Pod: with the last good revision during a pause, and otherwise with the target.
     Update(usize),
     /// The stale member gets a new Pod, and keeps its revision.
     Restart(usize),
     /// The member's failure pauses the rollout.
     Pause(usize),
-    /// The pause ends.
+    /// Members that go back get the other labels and annotations.
+    SwapMetadata,
+    /// The pause ends, and a retry begins.
     Resume,
+    /// The pause ends, and a first attempt begins.
+    StartOver,
 }
 
-/// The next step. None if there is nothing to do, or the rollout waits.
-pub fn decide(rollout: Rollout<'_>) -> Option<Step> {
-    let Rollout { members, phase, has_quorum, has_spare, can_spare } = rollout;
-    let any = |test: &dyn Fn(&Member) -> bool| members.iter().any(test);
-    let unready = members.iter().filter(|m| !m.joining && m.state != Ready).count();
-    let (paused, is_new) = (matches!(phase, Paused | RetryDue), matches!(phase, FirstAttempt | Retry));
-    let has_started = any(&|m| m.revision == Target && m.started);
-    let is_down = |m: &Member| matches!(m.state, Failing | Down | Lost);
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// See [`Member::held`].
+    Held,
+    /// This voter is not healthy.
+    NotHealthy(usize),
+    /// This voter has the target, and etcd has yet to start with it anywhere.
+    Untried(usize),
+    /// The member has not failed with its revision, and may yet serve with it.
+    KeepsItsTurn,
+    /// The quorum needs the member.
+    Needed,
+}
 
-    // 1. A member that fails with a new target pauses the rollout. If the others' revision may be its trouble, they try first.
-    let may_cure = |m: &Member, other: &Member| other.full || (m.started && other.started && !has_quorum);
-    let waits = |m: &Member| any(&|other| other.revision != Target && may_cure(m, other));
-    let is_excused = |m: &Member| (m.joining && can_spare) || (!m.restarted && waits(m));
-    let pauses = |m: &Member| is_new && m.failed && m.revision == Target && !is_excused(m);
+/// The first of these rules that applies decides.
+pub(super) fn decide(rollout: Rollout<'_>) -> Decision {
+    let step = (rollout.start_over_after_an_edit())
+        .or_else(|| rollout.pause_for_a_failure())
+        .or_else(|| rollout.resume_after_a_false_alarm())
+        .or_else(|| rollout.swap_metadata())
+        .or_else(|| rollout.renew_a_pod())
+        .or_else(|| rollout.resume_for_a_retry());
+    step.map_or_else(|| Decision::Wait(rollout.list_waits()), Decision::Step)
+}
 
-    // 2. During a pause, failed members go back. The others keep what they have, if they have anything to keep.
-    let is_idle = |m: &Member| m.state == Permitted && !m.started;
-    let leaves = |m: &Member| m.failed || is_idle(m) || (is_down(m) && m.revision == Abandoned);
-    let wanted = if paused { LastGood } else { Target };
-    let is_outdated = |m: &Member| m.revision != wanted && (!paused || leaves(m));
+impl Member {
+    fn has_failed(&self) -> bool {
+        matches!(self.state, Failed(_) | Impaired(_) | Refused)
+    }
 
-    // 3. A pause ends when an attempt costs no write: a voter can be spared, or going back has not helped.
-    let is_full = any(&|m| m.full) && !any(&|m| !matches!(m.state, Ready | Lost));
-    let is_in_vain = any(&|m| m.failed && m.revision == LastGood && (!m.joining || has_started));
-    let is_free = (can_spare && unready == 0) || is_full || is_in_vain;
-    let is_over = phase == RetryDue || (paused && !has_quorum);
-    let resumes = is_over && is_free && !any(&|m| m.failed && m.revision != LastGood && m.state != Ready);
+    /// Whether etcd runs with the member's revision.
+    fn has_started(&self) -> bool {
+        let keeps_revision = self.state == Permitted { changes_revision: false };
+        keeps_revision || matches!(self.state, Healthy | Starting | Impaired(_) | Down(Runs) | Failed(Runs))
+    }
+}
 
-    // 4. A member is updated if it has failed, if it is down anyway, or if it can be spared. Going back gets its time.
-    let has_failed = any(&|m| m.failed && !m.joining);
-    let may_stop = |m: &Member| match m.state {
-        Permitted => true,
-        Starting | Ready if m.full => !any(&|other| other.restarted && !other.failed),
-        Ready if m.failed => unready == 0 && (has_spare || !paused || m.stale),
-        Ready => unready == 0 && !has_failed,
-        Starting => unready == usize::from(!m.joining) && !has_failed,
-        Failing | Down | Lost => leaves(m) || m.stale || phase != Retry,
-    };
+/// When the rollout pauses and resumes.
+impl Rollout<'_> {
+    /// What has failed with one spec says nothing about another.
+    fn start_over_after_an_edit(&self) -> Option<Step> {
+        (self.phase == Edited).then_some(Step::StartOver)
+    }
 
-    // 5. Until etcd has started with a new target, only one voter has it. A permit is not used beside a voter that is down.
-    let tries = |m: &Member| m.revision == Target && !m.joining && !matches!(m.state, Lost | Permitted);
-    let may_get = |m: &Member| !is_new || has_started || !any(&tries) || m.revision == Target || m.full;
+    /// A member that fails with a new target may do better with the last good revision.
+    fn pause_for_a_failure(&self) -> Option<Step> {
+        let is_new = matches!(self.phase, FirstAttempt | Retry);
+        let pauses = |m: &Member| is_new && m.revision == Target && m.has_failed() && !self.is_excused(m);
+        self.members.iter().position(pauses).map(Step::Pause)
+    }
 
-    // An abandoned Pod that has not started is the least loss. Retries take turns, because the fault may be one member's.
-    let is_dead_end = |m: &Member| m.revision == Abandoned && m.state == Down;
-    let rank = |m: &Member| if phase == Retry { Down } else { m.state };
-    let is_due = |m: &Member| (m.stale || is_outdated(m)) && may_stop(m) && may_get(m) && !m.held;
-    let due = members.iter().enumerate().filter(|(_, m)| is_due(m));
-    let step = |(n, m)| if is_outdated(m) { Step::Update(n) } else { Step::Restart(n) };
-    let next = due.min_by_key(|(_, m)| (!is_dead_end(m), m.revision != Abandoned, rank(m))).map(step);
-    members.iter().position(pauses).map(Step::Pause).or(next).or(resumes.then_some(Step::Resume))
+    /// Whether other members are to get the target before this member's failure counts.
+    fn is_excused(&self, m: &Member) -> bool {
+        let lacks_target =
+            |other: &&Member| other.revision != Target || other.state == Permitted { changes_revision: true };
+        let mut outdated = self.members.iter().filter(lacks_target);
+        // The voters' old Pods may take the room that a new member needs. A voter shows whether the target works.
+        if m.joining
+            && ((self.has_spare && self.may_restart)
+                || (m.state == Failed(KeptOut) && outdated.next().is_some()))
+        {
+            return true;
+        }
+        // A member that was down before its update is excused in two cases. Under NOSPACE, the others can end the alarm without it.
+        // Without a quorum, running members may reject each other because their revisions differ.
+        let may_reject =
+            |other: &Member| self.service == Service::NoQuorum && m.has_started() && other.has_started();
+        !m.restarted && outdated.any(|other| other.full || may_reject(other))
+    }
+
+    /// The member that paused the rollout was only slow: it works before it has gone back.
+    fn resume_after_a_false_alarm(&self) -> Option<Step> {
+        let by = self.pause().filter(|pause| !pause.restores)?.by.and_then(|n| self.members.get(n));
+        let is_healthy =
+            by.is_some_and(|m| m.state == Healthy && m.revision == Target) && !self.has_broken_link;
+        (is_healthy || self.members.iter().any(|m| m.state == CameBack)).then_some(Step::Resume)
+    }
+
+    /// Admission may depend on a label or an annotation, whichever settings the Pod has.
+    fn swap_metadata(&self) -> Option<Step> {
+        let is_stopped = |m: &Member| matches!(m.state, Failed(Admission) | Impaired(Admission) | Refused);
+        let fails = self.members.iter().any(|m| m.revision == LastGood && is_stopped(m));
+        (self.pause()?.has_other_metadata && fails).then_some(Step::SwapMetadata)
+    }
+
+    /// The target is tried again once all members that are down with it have gone back. An outage waits for no backoff.
+    fn resume_for_a_retry(&self) -> Option<Step> {
+        let pause = self.pause().filter(|pause| !pause.restores)?;
+        let is_due = match self.service {
+            Service::NoQuorum | Service::Unreachable => self.last_good_fails_too(),
+            Service::ReadsOnly if self.members.iter().any(|m| m.full) => self.is_at_rest(),
+            _ => pause.backoff_is_over && (self.last_good_fails_too() || self.can_spare_a_voter(pause)),
+        };
+        let is_going_back = |m: &Member| matches!(m.state, Failed(_) | Refused) && m.revision != LastGood;
+        (is_due && !self.members.iter().any(is_going_back)).then_some(Step::Resume)
+    }
+
+    /// Such a member has nothing to lose by a retry.
+    fn last_good_fails_too(&self) -> bool {
+        self.members.iter().any(|m| m.revision == LastGood && m.has_failed())
+    }
+
+    /// Whether no restart is under way. Under NOSPACE a retry costs no write, and needs no absent member.
+    fn is_at_rest(&self) -> bool {
+        self.members
+            .iter()
+            .all(|m| m.has_failed() || (matches!(m.state, Healthy | Down(_) | Lost) && !m.restarted))
+    }
+
+    /// With one or two voters, a retry stops writes. It happens anyway if it is worth that, and no member is joining.
+    fn can_spare_a_voter(&self, pause: Pause) -> bool {
+        let is_worth_it = pause.is_worth_a_stop && !self.members.iter().any(|m| m.joining);
+        self.may_restart && (self.has_spare || is_worth_it) && self.voters().all(|(_, m)| m.state == Healthy)
+    }
+
+    fn pause(&self) -> Option<Pause> {
+        if let Paused(pause) = self.phase { Some(pause) } else { None }
+    }
+}
+
+/// Which member gets a new Pod.
+impl Rollout<'_> {
+    /// Of the members that need a new Pod and wait for nothing, the one of the lowest rank gets it.
+    fn renew_a_pod(&self) -> Option<Step> {
+        let due = self.in_need().filter(|(n, m)| self.find_wait(*n, m).is_none());
+        let (n, m) = due.min_by_key(|(_, m)| self.rank(m))?;
+        Some(if self.must_leave_its_revision(m) { Step::Update(n) } else { Step::Restart(n) })
+    }
+
+    fn in_need(&self) -> impl Iterator<Item = (usize, &Member)> {
+        self.members.iter().enumerate().filter(|(_, m)| m.stale || self.must_leave_its_revision(m))
+    }
+
+    /// Without a pause, every member needs the target. In a pause, a member goes back unless it works, or may yet work, with its revision.
+    fn must_leave_its_revision(&self, m: &Member) -> bool {
+        if self.pause().is_none() {
+            return m.revision != Target;
+        }
+        let is_untried = m.state == Permitted { changes_revision: true };
+        let is_in_vain = m.revision == Abandoned && matches!(m.state, Down(_) | Lost);
+        m.revision != LastGood && (m.has_failed() || is_untried || is_in_vain)
+    }
+
+    /// Abandoned revisions go first, and among them the Pods that have not started. Then comes the member that is the least loss,
+    /// or shows soonest whether the target works. In a retry members take turns instead, because the fault may be one member's.
+    fn rank(&self, m: &Member) -> (bool, bool, u8) {
+        let by_state = match m.state {
+            Permitted { .. } | Refused | CameBack => 0,
+            Down(Crashes | Runs) | Failed(Crashes | Runs) => 1,
+            Down(_) | Failed(_) => 2,
+            Lost => 3,
+            Starting | Unknown => 4,
+            Healthy | Impaired(_) => 5,
+        };
+        let is_abandoned = m.revision == Abandoned;
+        (!(is_abandoned && by_state == 2), !is_abandoned, if self.phase == Retry { 0 } else { by_state })
+    }
+
+    fn list_waits(&self) -> Vec<(usize, Wait)> {
+        self.in_need().filter_map(|(n, m)| Some((n, self.find_wait(n, m)?))).collect()
+    }
+
+    fn find_wait(&self, n: usize, m: &Member) -> Option<Wait> {
+        let for_its_pod = || match m.state {
+            Permitted { .. } | Refused | CameBack | Failed(_) | Lost => None,
+            Down(_) => self.await_its_turn(m),
+            _ if m.full => self.await_restarted_voter(),
+            Impaired(_) => self.await_serving_voters(n, m),
+            Healthy | Starting | Unknown => self.await_healthy_voters(n),
+        };
+        m.held.then_some(Wait::Held).or_else(for_its_pod).or_else(|| self.await_first_start(m))
+    }
+
+    /// A member that is down takes a fresh edit at once, because the edit may be its cure. In a retry, a member with the last good
+    /// revision waits until it has failed. It does not wait if a quorum serves and etcd has started with the target.
+    fn await_its_turn(&self, m: &Member) -> Option<Wait> {
+        let has_gone_back = self.phase == Retry && m.revision == LastGood && !m.stale;
+        let target_works = self.service != Service::NoQuorum && self.target_has_started();
+        (has_gone_back && !target_works).then_some(Wait::KeepsItsTurn)
+    }
+
+    /// Under NOSPACE a restart costs no write, so it waits for no absent member. It waits for the restart before it.
+    fn await_restarted_voter(&self) -> Option<Wait> {
+        self.members.iter().position(|other| other.restarted && !other.has_failed()).map(Wait::NotHealthy)
+    }
+
+    /// An impaired member may be what impairs the others. But it serves, so one or two voters do not stop writes only to go back.
+    fn await_serving_voters(&self, n: usize, m: &Member) -> Option<Wait> {
+        let only_goes_back = self.pause().is_some() && !m.stale;
+        let is_needed = only_goes_back && !self.has_spare && self.service != Service::Unreachable;
+        self.await_voters(n, |state| matches!(state, Healthy | Impaired(_)))
+            .or(is_needed.then_some(Wait::Needed))
+    }
+
+    /// A member that may be serving restarts only while all other voters are healthy.
+    fn await_healthy_voters(&self, n: usize) -> Option<Wait> {
+        self.await_voters(n, |state| state == Healthy)
+    }
+
+    fn await_voters(&self, n: usize, is_fit: impl Fn(State) -> bool) -> Option<Wait> {
+        let unfit = self.voters().filter(|(other, m)| *other != n && !is_fit(m.state));
+        unfit.min_by_key(|(_, m)| !m.restarted).map(|(other, _)| Wait::NotHealthy(other))
+    }
+
+    /// Until etcd has started with a new target, only one voter has it. So the last good revision stays in play on the others.
+    fn await_first_start(&self, m: &Member) -> Option<Wait> {
+        let is_new = matches!(self.phase, NoWayBack | FirstAttempt | Retry);
+        if !is_new || m.revision == Target || m.full || self.target_has_started() {
+            return None;
+        }
+        let tries = |other: &Member| match other.state {
+            Lost | Permitted { .. } | Refused | CameBack => false,
+            // Without a last good revision it keeps the target, and would block the other voters for ever.
+            Failed(_) if self.phase == NoWayBack => false,
+            _ => other.revision == Target,
+        };
+        self.voters().find(|(_, other)| tries(other)).map(|(other, _)| Wait::Untried(other))
+    }
+
+    fn target_has_started(&self) -> bool {
+        self.members.iter().any(|m| m.revision == Target && m.has_started())
+    }
+
+    fn voters(&self) -> impl Iterator<Item = (usize, &Member)> {
+        self.members.iter().enumerate().filter(|(_, m)| !m.joining)
+    }
 }

@@ -36,12 +36,17 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     good.broken_links = health::broken_anyway(s, &good);
-    // Another revision or a requested restart starts over.
+    // The backoff belongs to one revision.
     let is_edited = good.retry.is_some_and(|retry| retry.generation != s.cluster.generation);
-    if s.rollback().is_none() && (good.rollback.is_some() || (is_edited && differ(target, next))) {
-        (good.rollback, good.retry) = (None, None);
+    // New labels and annotations are no cure for a crash.
+    let has_crashed = good.retry.is_some_and(|retry| retry.crashed == Some(true));
+    let is_other = if has_crashed { target.differs_reversibly(next) } else { differ(target, next) };
+    if good.rollback.is_none() && is_edited && is_other {
+        good.retry = None;
     }
-    if let Some((rollback, retry)) = good.rollback.as_mut().zip(good.retry.as_mut()) {
+    if let Some((rollback, retry)) =
+        good.rollback.as_mut().zip(good.retry.as_mut()).filter(|_| s.rollback().is_some())
+    {
         (rollback.generation, retry.generation) = (s.cluster.generation, s.cluster.generation);
     }
     let version =
@@ -120,8 +125,14 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
 pub(crate) fn message(s: &ClusterSituation, version: Option<EtcdVersion>) -> Option<ReasonMessage> {
     let (_, Rollback { member, why, .. }) = s.rollback()?;
     let version = version.map(|version| format!(", with etcd {version}"));
-    let retries = s.cluster.recorded.last_good.as_ref().is_some_and(|good| good.retry.is_some());
-    let again = if retries { " The operator tries again later, while a voter can be spared." } else { "" };
+    let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
+    let again = match retry.map(|retry| retry.crashed) {
+        Some(_) if !s.has_quorum() => " While no quorum serves, members try both specs in turn.",
+        Some(_) if s.has_spare_voter() => " The operator tries again later, while a voter can be spared.",
+        Some(Some(false)) if s.nodes.none_for_target => " The operator tries again when a node matches it.",
+        Some(Some(false)) => " The operator tries again later, which stops writes again.",
+        Some(_) | None => "",
+    };
     let message = format!(
         "member {member} failed with this spec: {why}. It goes back to the last good spec{}, and the rollout pauses.{again} Correct the spec, or run `kubectl etcd restart {}` to try again now",
         version.unwrap_or_default(),

@@ -69,6 +69,20 @@ fn selectors_match_as_in_the_scheduler() {
 }
 
 #[test]
+fn a_node_that_comes_to_match_a_paused_target_wakes_its_cluster() {
+    let key = ClusterKey { namespace: "ns".into(), name: "db".into(), uid: "u".into() };
+    let paused = target(json!({"replicas": 1, "nodeSelector": {"pool": "new"}}));
+    let mut nodes = Nodes::default();
+    nodes.set_synced(true);
+    ["a", "b"].into_iter().for_each(|name| _ = nodes.put(name, Some(node(name, json!({})))));
+    assert!(!nodes.view(&key, &target(json!({"replicas": 1})), vec![]).unwrap().none_for_target);
+    assert!(nodes.lacks_node_for(&key, &paused));
+    let mut new = node("c", json!({}));
+    new.labels_mut().insert("pool".into(), "new".into());
+    assert_eq!((nodes.put("c", Some(new)).len(), nodes.lacks_node_for(&key, &paused)), (1, false));
+}
+
+#[test]
 fn a_cluster_is_woken_only_when_its_view_changes() {
     let key = ClusterKey { namespace: "ns".into(), name: "db".into(), uid: "u".into() };
     let view = |nodes: &mut Nodes| {

@@ -298,6 +298,7 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
         no_progress_since: None,
         last_up: None,
         crash_loop_at: None,
+        starts: Default::default(),
         defragmenting: false,
         metadata_drift: vec![],
     }

@@ -246,6 +246,7 @@ async fn the_only_member_goes_back_while_its_node_is_late_and_moves_when_the_nod
     let (delay, start) = (seconds(150), Instant::now());
     run.writes_return(delay).await;
     sleep_until(start + delay).await;
+    run.assert("no retry without a node", run.watch.roll.made() == 2).await;
     set_pool(&run.scene, "new", &["node2"]).await;
     run.voters_in_pool(1, "new", BOUND).await;
     run.assert("no outage beyond the bound", run.writer.longest_gap() < BOUND).await;
@@ -366,14 +367,13 @@ async fn keep_successor_out(name: &str) -> Run {
 }
 
 #[tokio::test]
-async fn two_voters_that_keep_a_third_out_get_the_relaxed_rule_by_a_requested_restart() {
+async fn two_voters_that_keep_a_third_out_get_the_relaxed_rule() {
     let run = keep_successor_out("kept-out").await;
     run.scene.edit("db", json!({"spec": {"affinity": null}})).await;
-    sleep(seconds(70)).await;
-    run.scene.annotate("db", labels::RESTARTED_AT, Some("now")).await;
     let is_relaxed =
         |pod: &Value| !pod["spec"]["affinity"]["podAntiAffinity"].to_string().contains("required");
-    run.voters(3, "with the relaxed rule", BOUND, is_relaxed).await;
+    // The scheduler may look at the third Pod again only after five minutes.
+    run.voters(3, "with the relaxed rule", BOUND + seconds(300), is_relaxed).await;
     run.assert("no outage beyond the bound", run.writer.longest_gap() < BOUND).await;
     run.finish(3).await;
 }

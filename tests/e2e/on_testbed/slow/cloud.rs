@@ -223,7 +223,10 @@ async fn a_higher_memory_limit_stays_after_one_oom_kill() {
     })
     .await;
     set_min_ready(&scene, 1).await;
-    converged(&scene, "db", 3, LIMIT).await;
+    let is_held = |cluster: &EtcdCluster| message(cluster).contains("crashed with the new settings");
+    scene.wait_within("db", "the rollout waits", LIMIT, is_held).await;
+    assert_eq!(watch.roll.made(), 1);
+    converged(&scene, "db", 3, Duration::from_secs(600) + LIMIT).await;
     wait_pods(&scene, 3, "have the higher limit", is_raised).await;
     watch.rolled_once(3);
     watch.finish(scene).await;

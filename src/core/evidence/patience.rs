@@ -1,0 +1,86 @@
+//! How long a member gets with one revision, before it counts as failed.
+//!
+//! While writes are taken, a wait costs little and a wrong rollback costs a restart, so a Pod gets minutes. In an outage each second
+//! costs writes, so it gets seconds. Neither time depends on the revision.
+
+use std::time::Duration;
+
+use crate::{
+    etcd::{Alarm, quorum},
+    running::{STUCK, is_leaderless, stalled_for},
+    situation::{ClusterSituation, MemberFacts},
+    spec::Permit,
+    view::PodView,
+};
+
+/// How long the API server or a registry may say no. A ResourceQuota counts a deleted Pod until kube-controller-manager has seen
+/// it go, and a failover of that takes 15 s. The kubelet pulls a second time after 10 s.
+const REFUSED: Duration = Duration::from_secs(20);
+
+/// The time in which a quorum of voters try the target, one after the other. If it works for a quorum, it works for one of these.
+const ROUND: Duration = Duration::from_secs(45);
+
+/// Whether too few voters run. That is not so during an election, or if only the operator is cut off.
+fn lacks_quorum(s: &ClusterSituation) -> bool {
+    let is_out = |m: &MemberFacts| {
+        m.is_down() || (is_leaderless(m) && (stalled_for(s, m) >= STUCK || m.member.permit.is_some()))
+    };
+    !s.is_quorum(|m| !is_out(m))
+}
+
+/// Whether this member's time is short, because writes wait for it. Under NOSPACE they wait for the member that was restarted last.
+/// And outside the maintenance window, an edit must not keep a member down that it was only to cure.
+fn is_hurried(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let holds_up_cure = m.member.worked_before_restart() && s.has_alarm(Alarm::NoSpace);
+    let was_down = m.member.permit.as_ref().is_some_and(Permit::was_down);
+    s.is_voter(m) && (lacks_quorum(s) || holds_up_cure || (was_down && s.is_outside_window()))
+}
+
+/// The time of a Pod that has no node or shows a failure. It has no progress to lose.
+pub(super) fn for_blocked_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
+    let turns = u32::try_from(quorum(s.voters().count())).unwrap_or(u32::MAX);
+    let timeout = s.cluster.pending_timeout;
+    if is_hurried(s, m) { timeout.min(ROUND / turns) } else { timeout }
+}
+
+/// The time of a member whose Pod or image is refused.
+pub(super) fn for_refusal(s: &ClusterSituation, m: &MemberFacts) -> Duration {
+    if is_hurried(s, m) { REFUSED.min(for_blocked_pod(s, m)) } else { REFUSED }
+}
+
+/// The time of a Pod in which etcd has not started.
+pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Duration {
+    match is_hurried(s, m) && !pod.is_blocked() {
+        true => for_slow_pod(s, m).min(s.cluster.pending_timeout),
+        false => for_blocked_pod(s, m),
+    }
+}
+
+/// The time of a member that runs without serving.
+pub(super) fn for_running_etcd(s: &ClusterSituation, m: &MemberFacts) -> Duration {
+    if is_hurried(s, m) {
+        for_slow_pod(s, m).min(s.cluster.pending_timeout.max(STUCK))
+    } else if m.member.permit.is_some() || m.probe.status().is_some() {
+        for_link(s)
+    } else {
+        // Without a restart, a silent Pod may be one on a node that reboots.
+        s.cluster.pending_timeout
+    }
+}
+
+/// The time of a link or a sidecar. It doubles with each retry, because DNS may just be slow.
+pub(super) fn for_link(s: &ClusterSituation) -> Duration {
+    let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
+    STUCK
+        .saturating_mul(retry.map_or(1, |retry| retry.factor(s.now)))
+        .min(s.cluster.pending_timeout.max(STUCK))
+}
+
+/// In an outage, the time of a Pod that shows no failure: it may be slow, or hang. It gets a minute, and four times as long for each
+/// such Pod that this outage has given up before. So a slow Pod starts in the end. The first Pod of a retry that stops writes gets
+/// the time of a link instead of the minute, for the same reason.
+fn for_slow_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
+    let first = if m.member.worked_before_restart() && !s.has_spare_voter() { for_link(s) } else { STUCK };
+    let given_up = s.voters().flat_map(|voter| &voter.starts.given_up);
+    given_up.filter(|at| Some(**at) <= m.no_progress_since).fold(first, |time, _| time.saturating_mul(4))
+}

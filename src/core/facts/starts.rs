@@ -1,0 +1,13 @@
+//! What this process has seen of a member's Pods, beyond the present one.
+
+use crate::time::Time;
+
+/// How the member's Pods have started and crashed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Starts {
+    /// When Pods were deleted in an outage that had a node and had shown neither progress nor a failure for a minute. Forgotten once the member
+    /// has served for as long.
+    pub given_up: Vec<Time>,
+    /// When etcd last exited with the member's present revision.
+    pub crashed: Option<Time>,
+}

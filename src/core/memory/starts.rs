@@ -1,0 +1,66 @@
+//! Follows a member's Pods, to learn which were given up and whether etcd has crashed in them.
+
+use std::time::Duration;
+
+use crate::{
+    ids::Uid, observed::ObservedMember, running::STUCK, spec::Blueprint, starts::Starts, time::Time,
+};
+
+/// With so many Pods given up, the next one gets over four hours, or else `pendingTimeoutSeconds`.
+const MOST_GIVEN_UP: usize = 4;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct StartsWatch {
+    pub seen: Starts,
+    /// The Pod that was observed last.
+    pod: Option<WatchedPod>,
+    serving_since: Option<Time>,
+    /// The settings that [`Starts::crashed`] is about.
+    crashed_with: Option<Box<Blueprint>>,
+}
+
+#[derive(Debug, Clone)]
+struct WatchedPod {
+    uid: Uid,
+    restarts: u32,
+    /// When its present stage began, if it has a node and shows no failure.
+    quiet_since: Option<Time>,
+}
+
+impl StartsWatch {
+    /// `stalled_since` is the time of the Pod's last progress.
+    pub(super) fn observe(
+        &mut self,
+        observed: &ObservedMember,
+        stalled_since: Option<Time>,
+        serves: bool,
+        is_outage: bool,
+        now: Time,
+    ) {
+        let (member, pod) = (&observed.member, observed.pod.present().filter(|pod| !pod.deleting));
+        let last = self.pod.take();
+        let quiet_for =
+            last.as_ref().and_then(|last| last.quiet_since).map_or(Duration::ZERO, |at| now.since(at));
+        let same = last.filter(|last| pod.is_some_and(|pod| pod.uid == last.uid));
+        // etcd with too little memory serves for a moment.
+        if self.serving_since.is_some_and(|since| now.since(since) >= STUCK) {
+            self.seen.given_up.clear();
+        }
+        self.serving_since = serves.then(|| self.serving_since.unwrap_or(now));
+        if is_outage && same.is_none() && quiet_for >= STUCK && self.seen.given_up.len() < MOST_GIVEN_UP {
+            self.seen.given_up.push(now);
+        }
+        if self.crashed_with.take_if(|settings| settings.differs_reversibly(&member.blueprint)).is_some() {
+            self.seen.crashed = None;
+        }
+        let Some(pod) = pod else { return };
+        // A new member exits until its peers know it. A crash before this process began counts as one that has just happened.
+        let has_crashed = pod.restarts > same.as_ref().map_or(0, |last| last.restarts);
+        if has_crashed && member.had_data() && (pod.made_from >= member.pod_generation || pod.matches_spec) {
+            self.seen.crashed = Some(now);
+            self.crashed_with = Some(Box::new(member.blueprint.clone()));
+        }
+        let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
+        self.pod = Some(WatchedPod { uid: pod.uid.clone(), restarts: pod.restarts, quiet_since });
+    }
+}
