@@ -77,10 +77,19 @@ pub(super) fn for_link(s: &ClusterSituation) -> Duration {
 }
 
 /// In an outage, the time of a Pod that shows no failure: it may be slow, or hang. It gets a minute, and four times as long for each
-/// such Pod that this outage has given up before. So a slow Pod starts in the end. The first Pod of a retry that stops writes gets
-/// the time of a link instead of the minute, for the same reason.
+/// such Pod that this outage has given up before. So a slow Pod starts in the end.
 fn for_slow_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
-    let first = if m.member.worked_before_restart() && !s.has_spare_voter() { for_link(s) } else { STUCK };
+    // Of one or two voters, each attempt stops writes. So its first Pod gets more, unless the old labels and annotations may need a
+    // turn too. That doubles with each retry after a Pod that was given up.
+    let good = s.cluster.recorded.last_good.as_deref();
+    let has_new_metadata = good.is_some_and(|good| good.blueprint.metadata != m.member.blueprint.metadata);
+    let first = if m.member.worked_before_restart() && !s.has_spare_voter() {
+        let factor = good.and_then(|good| good.retry).map_or(1, |retry| retry.factor(s.now));
+        let time = if has_new_metadata { STUCK } else { STUCK * 3 / 2 };
+        time.saturating_mul(factor.min(2_u32.saturating_pow(m.starts.ever_given_up)))
+    } else {
+        STUCK
+    };
     let given_up = s.voters().flat_map(|voter| &voter.starts.given_up);
     given_up.filter(|at| Some(**at) <= m.no_progress_since).fold(first, |time, _| time.saturating_mul(4))
 }

@@ -5,9 +5,11 @@ use crate::time::Time;
 /// How the member's Pods have started and crashed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Starts {
-    /// When Pods were deleted in an outage that had a node and had shown neither progress nor a failure for a minute. Forgotten once the member
+    /// When Pods were replaced for another spec in an outage that had a node and had shown neither progress nor a failure for a minute. Forgotten once the member
     /// has served for as long.
     pub given_up: Vec<Time>,
+    /// How many such Pods there have been.
+    pub ever_given_up: u32,
     /// When etcd last exited with the member's present revision.
     pub crashed: Option<Time>,
 }

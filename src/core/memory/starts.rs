@@ -22,6 +22,7 @@ pub(super) struct StartsWatch {
 #[derive(Debug, Clone)]
 struct WatchedPod {
     uid: Uid,
+    made_from: u64,
     restarts: u32,
     /// When its present stage began, if it has a node and shows no failure.
     quiet_since: Option<Time>,
@@ -41,14 +42,21 @@ impl StartsWatch {
         let last = self.pod.take();
         let quiet_for =
             last.as_ref().and_then(|last| last.quiet_since).map_or(Duration::ZERO, |at| now.since(at));
+        let is_outdated = last.as_ref().is_some_and(|last| last.made_from < member.pod_generation);
         let same = last.filter(|last| pod.is_some_and(|pod| pod.uid == last.uid));
         // etcd with too little memory serves for a moment.
         if self.serving_since.is_some_and(|since| now.since(since) >= STUCK) {
             self.seen.given_up.clear();
         }
         self.serving_since = serves.then(|| self.serving_since.unwrap_or(now));
-        if is_outage && same.is_none() && quiet_for >= STUCK && self.seen.given_up.len() < MOST_GIVEN_UP {
+        if is_outage
+            && is_outdated
+            && same.is_none()
+            && quiet_for >= STUCK
+            && self.seen.given_up.len() < MOST_GIVEN_UP
+        {
             self.seen.given_up.push(now);
+            self.seen.ever_given_up = self.seen.ever_given_up.saturating_add(1);
         }
         if self.crashed_with.take_if(|settings| settings.differs_reversibly(&member.blueprint)).is_some() {
             self.seen.crashed = None;
@@ -61,6 +69,11 @@ impl StartsWatch {
             self.crashed_with = Some(Box::new(member.blueprint.clone()));
         }
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
-        self.pod = Some(WatchedPod { uid: pod.uid.clone(), restarts: pod.restarts, quiet_since });
+        self.pod = Some(WatchedPod {
+            uid: pod.uid.clone(),
+            made_from: pod.made_from,
+            restarts: pod.restarts,
+            quiet_since,
+        });
     }
 }

@@ -869,7 +869,7 @@ fn an_older_minor_that_fails_at_its_start_is_taken_back() {
 
 #[test]
 fn a_spec_with_which_etcd_runs_and_never_passes_its_startup_probe_is_taken_back() {
-    for (voters, seconds) in [(3, 60), (1, 60 + 20)] {
+    for (voters, seconds) in [(3, 60), (1, 90 + 20)] {
         let mut s = healthy(voters);
         edit(&mut s, bad);
         let n = restart(&mut s);

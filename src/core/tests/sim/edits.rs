@@ -183,7 +183,7 @@ impl World {
 
     pub(crate) fn set_spec(&mut self, spec: Blueprint, has_quota: bool) {
         self.log(|| format!("user: {}", super::story::spec(&spec)));
-        if (&spec.pod, spec.version) != (&self.spec().pod, self.spec().version) {
+        if spec.differs_reversibly(&self.spec()) || spec.metadata != self.spec().metadata {
             self.start_yardstick_over();
         }
         self.server.edit_cluster(|c| (c.view.blueprint, c.view.has_quota) = (spec, has_quota));

@@ -340,7 +340,7 @@ async fn members_that_lose_their_nodes_return_without_the_edit_that_waits_for_it
     let scene = Scene::new("reboot").await;
     let nodes = scene.testbed.nodes();
     offer(&scene, &nodes, true).await;
-    let watch = Watch::form(&scene, 3, json!({"nodeSelector": own_nodes(&scene)})).await;
+    Watch::form(&scene, 3, json!({"nodeSelector": own_nodes(&scene)})).await;
     edit_outside_window(&scene, json!({"spec": {"resources": {"requests": {"memory": "4Ti"}}}})).await;
     offer(&scene, &nodes, false).await;
     delete_all_pods(&scene).await;
@@ -349,11 +349,11 @@ async fn members_that_lose_their_nodes_return_without_the_edit_that_waits_for_it
     offer(&scene, &nodes, true).await;
     wait_pods(&scene, 3, "are ready", is_ready).await;
     writable(&scene).await;
-    wait_condition_within(&scene, "db", WAITS, LIMIT).await;
-    assert_eq!(watch.roll.made(), 3);
+    // The outage was long enough for members to try the edit.
+    rolled_back(&scene, "Pending", 3).await;
     let has_edit = |member: &EtcdMember| json!(member.spec.resources).to_string().contains("4Ti");
     scene.already_all("no member has the edit", |members| !members.iter().any(has_edit)).await;
-    watch.finish(scene).await;
+    scene.finish().await;
 }
 
 #[tokio::test]
