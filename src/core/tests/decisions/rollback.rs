@@ -231,6 +231,17 @@ fn the_only_member_tries_again_when_a_node_matches_or_else_after_ten_minutes() {
 }
 
 #[test]
+fn the_only_member_that_serves_again_awaits_the_backoff_that_an_outage_has_cut_short() {
+    let mut s = only_member_had_no_node(NodesView::default());
+    stop(&mut s, 0, Some(PodFailure::Unschedulable("no node".into())));
+    pass(&mut s, 45);
+    serve(&mut s, 0);
+    assert_eq!((s.rollback(), next(&s)), (None, None));
+    pass(&mut s, 600);
+    assert_eq!(next(&s), Some(0));
+}
+
+#[test]
 fn a_pause_that_15dba874_has_recorded_never_stops_the_only_member() {
     let mut s = only_member_had_no_node(NodesView::default());
     s.cluster.recorded.last_good.as_mut().unwrap().retry.as_mut().unwrap().crashed = None;

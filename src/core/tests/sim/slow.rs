@@ -62,6 +62,11 @@ pub(crate) struct Cloud {
     ordered: BTreeMap<(M, String, Delay), Time>,
 }
 
+/// The revision that a Pod asks for a node or a Secret with.
+fn order_of(pod: &PodObj) -> String {
+    format!("{} {:?}", pod.made_from.pod, pod.made_from.version)
+}
+
 impl Cloud {
     pub(crate) fn with(delay: Delay, seconds: u64) -> Self {
         Self { delays: [(delay, seconds)].into(), ..Self::default() }
@@ -115,7 +120,7 @@ impl World {
             if !matches!(delay, Delay::Node | Delay::Secret) {
                 return until;
             }
-            let settings = &pod.made_from.pod;
+            let settings = &order_of(pod);
             let is_shared =
                 |key: &(M, String, Delay)| (&key.1, key.2, delay) == (settings, Delay::Secret, Delay::Secret);
             let until = cloud
@@ -145,7 +150,7 @@ impl World {
             Some(_) => {
                 self.awaits(pod, Delay::Dns);
                 let cloud = self.load.as_mut()?.cloud.as_mut()?;
-                cloud.ordered.retain(|(m, settings, _), _| (*m, settings) != (pod.m, &pod.made_from.pod));
+                cloud.ordered.retain(|(m, settings, _), _| (*m, settings) != (pod.m, &order_of(pod)));
                 return None;
             }
             None => return None,
