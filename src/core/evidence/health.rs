@@ -286,9 +286,9 @@ pub(crate) fn is_unreachable(s: &ClusterSituation) -> bool {
 /// that has stalled, if a user has requested the restart or an anti-affinity, which may be the voters', keeps a missing voter out.
 pub(crate) fn awaits_growth(s: &ClusterSituation, is_requested: bool) -> bool {
     // A successor that is kept out waits: its voter may have a volume that the target does not suit.
-    let is_short = s.wanted().is_some_and(|wanted| s.voters().count() < wanted);
-    let is_in_vain =
-        |m: &MemberFacts| !s.is_voter(m) && m.is_stalled() && (is_requested || (is_short && m.is_kept_out()));
+    let is_in_vain = |m: &MemberFacts| {
+        !s.is_voter(m) && m.is_stalled() && (is_requested || (s.lacks_voters() && m.is_kept_out()))
+    };
     s.grows_first() && !s.staying().any(is_in_vain) && !is_unreachable(s)
 }
 

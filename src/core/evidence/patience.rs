@@ -68,12 +68,13 @@ pub(super) fn for_running_etcd(s: &ClusterSituation, m: &MemberFacts) -> Duratio
     }
 }
 
+fn retry_factor(s: &ClusterSituation) -> u32 {
+    s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry).map_or(1, |retry| retry.factor(s.now))
+}
+
 /// The time of a link or a sidecar. It doubles with each retry, because DNS may just be slow.
 pub(super) fn for_link(s: &ClusterSituation) -> Duration {
-    let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
-    STUCK
-        .saturating_mul(retry.map_or(1, |retry| retry.factor(s.now)))
-        .min(s.cluster.pending_timeout.max(STUCK))
+    STUCK.saturating_mul(retry_factor(s)).min(s.cluster.pending_timeout.max(STUCK))
 }
 
 /// In an outage, the time of a Pod that shows no failure: it may be slow, or hang. It gets a minute, and four times as long for each
@@ -84,9 +85,8 @@ fn for_slow_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     let good = s.cluster.recorded.last_good.as_deref();
     let has_new_metadata = good.is_some_and(|good| good.blueprint.metadata != m.member.blueprint.metadata);
     let first = if m.member.worked_before_restart() && !s.has_spare_voter() {
-        let factor = good.and_then(|good| good.retry).map_or(1, |retry| retry.factor(s.now));
         let time = if has_new_metadata { STUCK } else { STUCK * 3 / 2 };
-        time.saturating_mul(factor.min(2_u32.saturating_pow(m.starts.ever_given_up)))
+        time.saturating_mul(retry_factor(s).min(2_u32.saturating_pow(m.starts.ever_given_up)))
     } else {
         STUCK
     };

@@ -11,7 +11,6 @@ use crate::{
     certificates::MemberTls,
     disk::COPY_RATE,
     etcd::Probe,
-    reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
     state::MemberState::Stalled,
@@ -204,9 +203,7 @@ pub(crate) fn must_run(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether the member was to go back because it was down, serves in its previous Pod after all, and cannot be spared.
 pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let goes_back = |permit: &Permit| {
-        permit.was_down() && matches!(permit.reason, Reason::SpecChanged | Reason::VersionDiffers)
-    };
+    let goes_back = |permit: &Permit| permit.was_down() && permit.changes_revision();
     s.cluster.recorded.pause().is_some()
         && m.member.permit.as_ref().is_some_and(goes_back)
         && m.awaits_restart()

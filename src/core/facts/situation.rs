@@ -397,10 +397,14 @@ impl ClusterSituation {
         self.voters().count() > quorum(self.voters().count())
     }
 
+    /// Whether there are fewer voters than the target has.
+    pub(crate) fn lacks_voters(&self) -> bool {
+        self.wanted().is_some_and(|wanted| self.voters().count() < wanted)
+    }
+
     /// Whether a further voter is to come before any member restarts. Without a spare voter a restart stops writes.
     pub(crate) fn grows_first(&self) -> bool {
-        let is_short = self.wanted().is_some_and(|wanted| self.voters().count() < wanted);
-        !self.has_spare_voter() && (is_short || self.staying().any(|m| !self.is_voter(m)))
+        !self.has_spare_voter() && (self.lacks_voters() || self.staying().any(|m| !self.is_voter(m)))
     }
 
     /// Whether rollouts wait for the maintenance window.

@@ -113,6 +113,11 @@ impl Permit {
         self.pod_uid.is_none()
     }
 
+    /// Whether the next Pod may have another revision.
+    pub(crate) fn changes_revision(&self) -> bool {
+        matches!(self.reason, Reason::SpecChanged | Reason::VersionDiffers)
+    }
+
     /// Whether the permit comes with a new spec. Otherwise the member only restarts.
     pub fn changes_spec(&self) -> bool {
         self.generation > 0

@@ -5,8 +5,8 @@ use crate::time::Time;
 /// How the member's Pods have started and crashed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Starts {
-    /// When Pods were replaced for another spec in an outage that had a node and had shown neither progress nor a failure for a minute. Forgotten once the member
-    /// has served for as long.
+    /// When Pods were given up: replaced in an outage, after a minute with neither progress nor a failure. Forgotten once the member
+    /// has served for a minute.
     pub given_up: Vec<Time>,
     /// How many such Pods there have been.
     pub ever_given_up: u32,

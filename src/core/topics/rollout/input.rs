@@ -141,8 +141,8 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
 
 /// Whether the member's Pod may have another revision than its spec.
 fn awaits_revision(m: &MemberFacts) -> bool {
-    let brings_one = |permit: &Permit| matches!(permit.reason, Reason::SpecChanged | Reason::VersionDiffers);
-    has_outdated_pod(m) || (m.awaits_restart() && m.member.permit.as_ref().is_some_and(brings_one))
+    has_outdated_pod(m)
+        || (m.awaits_restart() && m.member.permit.as_ref().is_some_and(Permit::changes_revision))
 }
 
 /// Whether the member's permit was withdrawn, and its spec still has a revision that is paused.
