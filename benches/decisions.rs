@@ -133,6 +133,8 @@ fn facts(n: u64) -> MemberFacts {
         running: false,
         outdated: false,
         matches_spec: false,
+        lacks_certificates: false,
+        reminders: None,
         gated: false,
         awaits_injected: None,
         jwt_key: None,

@@ -109,6 +109,8 @@ pub const RESTARTED_AT: &str = "etcd-operator.cozystack.io/restarted-at";
 pub const INITIAL_CLUSTER_STATE: &str = "etcd-operator.cozystack.io/initial-cluster-state";
 /// On a Pod: `--initial-cluster`, which the kubelet reads at each start of the container.
 pub const INITIAL_CLUSTER: &str = "etcd-operator.cozystack.io/initial-cluster";
+/// On a Pod: how often it was changed only to make the kubelet update the file that `wait-to-join` reads.
+pub const JOIN_REMINDERS: &str = "etcd-operator.cozystack.io/join-reminders";
 /// On every object with labels or annotations from `additionalMetadata`: their keys, as JSON, so that they can be removed
 /// when the spec drops them. Not on an EtcdMember, whose spec has the keys.
 pub const ADDITIONAL_METADATA: &str = "etcd-operator.cozystack.io/additional-metadata";

@@ -458,6 +458,13 @@ pub enum MemberAction {
         /// Whether the Pod gets the label `role=voter`.
         voter_label: bool,
     },
+    /// Change an annotation of the Pod, so that the kubelet writes the file with the join instruction again.
+    RemindKubelet {
+        /// The Pod's UID.
+        pod_uid: Uid,
+        /// The number of reminders, with this one.
+        count: u32,
+    },
     /// Create its next Pod as a dry run, while the present one runs. It fails if the API server would refuse that Pod.
     DryRunPod {
         /// The UID of the present Pod.
@@ -532,6 +539,7 @@ impl MemberAction {
             MemberAction::CreatePod { .. } => "CreatePod",
             MemberAction::CreateRecoveryPod { .. } => "CreateRecoveryPod",
             MemberAction::PatchPod { .. } => "PatchPod",
+            MemberAction::RemindKubelet { .. } => "RemindKubelet",
             MemberAction::DryRunPod { .. } => "DryRunPod",
             MemberAction::DeletePod { .. } => "DeletePod",
             MemberAction::PatchPvc { .. } => "PatchPvc",

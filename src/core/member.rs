@@ -50,6 +50,7 @@ const LIVING: &[Check] = &[
     storage::claim,
     restart::decide,
     pod::wait_for_start,
+    join::remind_kubelet,
     join::promote,
     pod::wait_for_service,
     transition::update_urls,

@@ -203,8 +203,11 @@ pub(crate) fn must_run(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether the member was to go back because it was down, serves in its previous Pod after all, and cannot be spared.
 pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let goes_back = |permit: &Permit| permit.was_down() && permit.changes_revision();
-    s.cluster.recorded.pause().is_some()
+    // An older permit was given for another spec, and is withdrawn.
+    let goes_back = |permit: &Permit| {
+        permit.was_down() && permit.changes_revision() && permit.generation >= m.member.pod_generation
+    };
+    s.cluster.recorded.pause().is_some_and(|(good, _)| !good.differs_reversibly(&m.member.blueprint))
         && m.member.permit.as_ref().is_some_and(goes_back)
         && m.awaits_restart()
         && m.probe.serves()

@@ -375,6 +375,8 @@ pub struct PodView {
     pub labels_correct: bool,
     /// The join instruction in its annotations. None if they are missing or damaged.
     pub instruction: Option<JoinInstruction>,
+    /// While its container `wait-to-join` runs: how often the kubelet has been reminded of that instruction.
+    pub reminders: Option<u32>,
     /// Why the Pod does not run, or which injected container keeps it from being Ready.
     pub trouble: Option<PodFailure>,
     /// Whether etcd's container runs, also before its startup probe passes or after the exit that `trouble` describes.
@@ -390,6 +392,8 @@ pub struct PodView {
     pub made_from: u64,
     /// Whether it is known to have the settings in its member's spec, as it has again after an edit is taken back.
     pub matches_spec: bool,
+    /// Whether its member's spec names a Secret with certificates that it does not mount.
+    pub lacks_certificates: bool,
     /// Whether a former EtcdMember created the Pod, from a spec that differs from the current one.
     pub outdated: bool,
     /// The kubelet's restart count of the container.

@@ -100,6 +100,11 @@ impl Compactor {
         if limits.is_none() {
             *self = Self { compacted: self.compacted, ..Self::default() };
         }
+        // A round's goal is a share of these sizes.
+        let sizes = |limits: Option<Limits>| limits.map(|limits| (limits.quota, limits.curable));
+        if sizes(limits) != sizes(self.limits) {
+            self.goal = None;
+        }
         self.limits = limits;
         // During the alarm no write causes a sample, and neither does a defragmentation.
         let is_scattered = self.state() == Compaction::Scattered;

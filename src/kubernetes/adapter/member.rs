@@ -138,6 +138,12 @@ impl Kubernetes {
                 let change = pod_change(&pod.metadata, &member, &instruction, voter_label);
                 self.patch(Failpoint::PatchPod, &*pod, change).await
             }
+            MemberAction::RemindKubelet { pod_uid, count } => {
+                let Some(pod) = self.pod(key, &pod_uid) else { return Ok(Outcome::Outdated) };
+                let change =
+                    json!({ "metadata": { "annotations": { labels::JOIN_REMINDERS: count.to_string() } } });
+                self.patch(Failpoint::PatchPod, &*pod, change).await
+            }
             MemberAction::DeletePod { pod_uid, ready, grace, why } => {
                 let unchanged = |pod: &Arc<Pod>| ready || !observed::pod(pod, &member).ready;
                 let pod = self.pod(key, &pod_uid).filter(unchanged);

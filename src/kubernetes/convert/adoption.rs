@@ -247,5 +247,15 @@ pub(crate) fn matches_spec(pod: &Pod, member: &EtcdMember) -> bool {
         && pod.annotations().get(labels::MEMBER_SPEC).is_some_and(|value| *value == member_spec(member))
 }
 
+/// Whether the member's spec names a Secret with certificates that the Pod does not mount.
+pub(crate) fn lacks_certificates(pod: &Pod, member: &EtcdMember) -> bool {
+    let volumes = || pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let is_mounted = |name: &String| {
+        volumes().filter_map(|volume| volume.secret.as_ref()?.secret_name.as_ref()).any(|has| has == name)
+    };
+    let named = spec_diff::mounts(member.spec.tls.as_ref());
+    !named.client.iter().chain(&named.peer).all(is_mounted)
+}
+
 #[cfg(test)]
 mod tests;

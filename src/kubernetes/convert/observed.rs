@@ -343,6 +343,9 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_correct: is_selected(&object.metadata, owner),
         instruction,
+        reminders: waiter
+            .filter(|waiter| is_running(waiter))
+            .map(|_| u32::try_from(annotated_number(object, labels::JOIN_REMINDERS)).unwrap_or(u32::MAX)),
         made_from: match as_specified {
             Some(true) => generation(owner),
             Some(false) => 0,
@@ -350,6 +353,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         },
         outdated: as_specified == Some(false),
         matches_spec: adoption::matches_spec(object, owner),
+        lacks_certificates: adoption::lacks_certificates(object, owner),
         restarts: restarts.map_or(0, |count| u32::try_from(count).unwrap_or_default()),
         running: container.is_some_and(is_running),
         trouble: injected.or(of_ours),

@@ -1,18 +1,20 @@
 //! Scaling up and down while a client writes, including a spec that changes again and a leader that leaves or is partitioned.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use etcd_operator_api::{EtcdMember, conditions};
+use etcd_operator_api::{EtcdMember, conditions, labels, names};
 use etcd_operator_testbed::{Partition, eventually};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use kube::api::DeleteParams;
+use serde_json::json;
 
 use crate::support::converged::{converged, wait_condition};
+use crate::support::frozen::{self, Frozen};
 use crate::support::history::History;
 use crate::support::identity::{gone, identities};
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, Scene, etcd, membership_log, spec};
+use crate::support::{LIMIT, Scene, etcd, membership_log, snapshots, spec};
 
 /// Waits until there are so many EtcdMembers.
 async fn members(scene: &Scene, n: usize) {
@@ -150,6 +152,53 @@ async fn a_leader_cut_off_from_its_peers_during_a_join_delays_it_and_comes_back(
     assert_eq!(counts.get("member-remove"), None, "{counts:?}");
     let now = identities(&scene).await;
     assert!(before.iter().all(|(name, who)| now.get(name) == Some(who)), "{before:?}, then {now:?}");
+    scene.finish().await;
+}
+
+// The file is emptied again before the container has read it, which leaves what a kubelet leaves that has missed the change.
+#[tokio::test]
+async fn a_member_joins_although_the_kubelet_has_left_its_file_stale() {
+    let mut scene = Scene::without_operator("stale").await;
+    scene.load_operator_image().await;
+    scene.start(&[snapshots::IMAGE]).await;
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    scene.edit("db", json!({"spec": {"replicas": 3}})).await;
+    let waiting = eventually("a waiting Pod", LIMIT, async || {
+        let pods = scene.api::<Pod>().list(&Default::default()).await.unwrap().items;
+        let waits = |pod: &Pod| json!(pod.spec)["initContainers"][1]["name"] == names::WAIT_CONTAINER;
+        pods.into_iter().find(waits).ok_or("none".to_owned())
+    });
+    let pod = waiting.await.unwrap();
+    let (name, uid) = (pod.name_any(), pod.uid().unwrap());
+    scene.edit("db", json!({"spec": {"paused": true}})).await;
+    let container = eventually("its container", LIMIT, async || {
+        let in_pod = Vec::from_iter(frozen::find("environ", |word| word == format!("HOSTNAME={name}")));
+        let mut waiters = frozen::find("cmdline", |word| word == names::WAIT_CONTAINER);
+        waiters.find(|(waiter, _)| in_pod.iter().any(|(id, _)| id == waiter)).ok_or("none".to_owned())
+    });
+    let frozen = Frozen::these(vec![container.await.unwrap().0]);
+    scene.edit("db", json!({"spec": {"paused": false}})).await;
+
+    let file = format!("pods/{uid}/volumes/kubernetes.io~downward-api/join/existing");
+    let filled = eventually("its turn", LIMIT, async || {
+        frozen::find("cmdline", |word| word.starts_with("--root-dir="))
+            .map(|(kubelet, flag)| {
+                format!("/proc/{kubelet}/root{}/{file}", flag.trim_start_matches("--root-dir="))
+            })
+            .find(|path| std::fs::metadata(path).is_ok_and(|file| file.len() > 0))
+            .ok_or("the file is empty".to_owned())
+    });
+    std::fs::write(filled.await.unwrap(), "").unwrap();
+    drop(frozen);
+    // The kubelet's periodic sync comes after a minute at the earliest.
+    let starts = eventually("etcd's start", Duration::from_secs(50), async || {
+        frozen::of(std::slice::from_ref(&name)).pop().ok_or("no process".to_owned())
+    });
+    starts.await.unwrap();
+    let pod = scene.api::<Pod>().get(&name).await.unwrap();
+    assert!(pod.annotations().contains_key(labels::JOIN_REMINDERS), "{:?}", pod.annotations());
+    converged(&scene, "db", 3, LIMIT).await;
     scene.finish().await;
 }
 

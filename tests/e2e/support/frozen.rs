@@ -23,7 +23,8 @@ impl Frozen {
         Self::these(vec![operator.id().expect("it runs").to_string()])
     }
 
-    fn these(processes: Vec<String>) -> Self {
+    /// Stops these processes.
+    pub fn these(processes: Vec<String>) -> Self {
         assert!(signal("-STOP", &processes), "kill -STOP {processes:?}");
         Self { processes }
     }
@@ -38,15 +39,17 @@ pub fn kill(members: &[String]) {
 
 /// The process IDs of these members' etcds.
 pub fn of(members: &[String]) -> Vec<String> {
-    let mut processes = Vec::new();
-    for entry in std::fs::read_dir("/proc").unwrap().flatten() {
-        let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        let mut words = line.split(|b| *b == 0);
-        if words.any(|word| members.iter().any(|m| word == format!("--name={m}").as_bytes())) {
-            processes.push(entry.file_name().to_string_lossy().into_owned());
-        }
-    }
-    processes
+    let is_name = |word: &str| members.iter().any(|m| word == format!("--name={m}"));
+    find("cmdline", is_name).map(|(process, _)| process).collect()
+}
+
+/// The processes whose `cmdline` or `environ` has a word that matches, each with that word.
+pub fn find(file: &str, matches: impl Fn(&str) -> bool) -> impl Iterator<Item = (String, String)> {
+    std::fs::read_dir("/proc").unwrap().flatten().filter_map(move |entry| {
+        let words = std::fs::read(entry.path().join(file)).ok()?;
+        let word = String::from_utf8_lossy(&words).split('\0').find(|word| matches(word))?.to_owned();
+        Some((entry.file_name().to_string_lossy().into_owned(), word))
+    })
 }
 
 fn signal(signal: &str, processes: &[String]) -> bool {

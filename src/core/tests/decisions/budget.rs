@@ -402,6 +402,18 @@ fn a_lower_snapshot_count_waits_for_all_voters_and_holds_back_no_cure() {
 }
 
 #[test]
+fn a_count_that_was_held_back_falls_on_a_small_volume_too() {
+    let mut s = created(sized(700 * MIB));
+    let held = target(&s).snapshot_count;
+    stop(&mut s, 2, None);
+    edit(&mut s, |b| (b.pod, b.max_request) = ("large requests".into(), 10 * MIB));
+    assert_eq!(target(&s).snapshot_count, held);
+    serve(&mut s, 2);
+    record(&mut s);
+    assert_eq!(target(&s).snapshot_count, Some(25));
+}
+
+#[test]
 fn a_larger_volume_never_holds_less_and_the_advised_size_holds_the_quota() {
     let held = |mib: u64| disk::held(mib * MIB, disk::wal_for(mib * MIB));
     for mib in 240..6_000 {

@@ -135,6 +135,7 @@ fn a_canary_that_fails_with_the_last_good_spec_too_rejects_its_certificate_at_on
     s.members[n].peers = None;
     assert!(report(s).record.rejected.is_empty(), "its start may only be slow");
 
+    s.cluster.blueprint.pod = "an edit".into();
     let canary = &s.members[n].member;
     let rollback = Rollback {
         generation: s.cluster.generation,

@@ -157,6 +157,21 @@ fn no_history_is_deleted_while_there_is_room() {
 }
 
 #[test]
+fn a_larger_quota_ends_the_round() {
+    let mut db = Database::with_live(0);
+    db.unseen(95, QUOTA / 100);
+    db.compactor.sampled(&db.status(), db.now);
+    assert!(db.compactor.next(db.now).is_some());
+    db.compactor.on_compacted(None, db.now);
+    db.compactor.reconciled(
+        Some(Limits { quota: 2 * QUOTA, curable: 2 * LIMITS.curable, ..LIMITS }),
+        None,
+        db.now,
+    );
+    assert_eq!(db.compactor.next(db.now + Duration::from_secs(60)), None);
+}
+
+#[test]
 fn a_history_of_uneven_sizes_loses_only_its_oldest_part() {
     let mut db = Database::with_live(0);
     db.write(100_000, 100, 100_000, true);

@@ -102,6 +102,7 @@ fn a_run_waits_and_says_for_what() {
         (one(), stopped, Reason::ReconcilePaused),
         (one(), joins, Reason::MemberJoining),
         (one(), cluster(3, vec![voter(0), voter(1), dead(2)]), Reason::VoterNotServing),
+        (one(), cluster(3, vec![voter(0), voter(1)]), Reason::MemberJoining),
         (one(), saved, Reason::SnapshotRunning),
     ] {
         assert_eq!(said(&view, &s), (Phase::Pending, reason));

@@ -148,6 +148,8 @@ pub(crate) fn pod(n: u64) -> PodView {
         running: false,
         outdated: false,
         matches_spec: false,
+        lacks_certificates: false,
+        reminders: None,
         gated: false,
         awaits_injected: None,
         jwt_key: None,

@@ -55,6 +55,7 @@ mod removal_check;
 mod replacement;
 mod replacement_limit;
 mod restore_in_place;
+mod retry;
 mod rollback;
 mod rolling_update;
 mod rollout_limit;

@@ -1,4 +1,4 @@
-//! A member that fails with a spec goes back, and the spec is tried again.
+//! A member that fails with a spec goes back.
 
 use std::time::Duration;
 
@@ -6,7 +6,6 @@ use etcd_operator_core::{
     action::{ClusterDecision, MemberDecision, Wait},
     condition::ConditionStatus,
     etcd::Probe,
-    nodes::NodesView,
     reason::Reason,
     record::LastGood,
     situation::*,
@@ -20,12 +19,12 @@ use crate::{fixtures::*, steps::*};
 
 const NEXT_MINOR: Option<EtcdVersion> = Some(EtcdVersion::new(3, 7, 3));
 
-fn bad(b: &mut Blueprint) {
+pub(crate) fn bad(b: &mut Blueprint) {
     b.pod = "bad".into();
 }
 
 /// `m1` has just been restarted with the edit, and does not serve.
-fn tried(change: fn(&mut Blueprint), trouble: Option<PodFailure>) -> ClusterSituation {
+pub(crate) fn tried(change: fn(&mut Blueprint), trouble: Option<PodFailure>) -> ClusterSituation {
     let mut s = healthy(3);
     edit(&mut s, change);
     assert_eq!(restart(&mut s), 1);
@@ -34,20 +33,20 @@ fn tried(change: fn(&mut Blueprint), trouble: Option<PodFailure>) -> ClusterSitu
 }
 
 /// `m1` keeps crashing with the edit.
-fn failed(change: fn(&mut Blueprint)) -> ClusterSituation {
+pub(crate) fn failed(change: fn(&mut Blueprint)) -> ClusterSituation {
     let mut s = tried(change, None);
     crash_loop(&mut s, 1);
     s
 }
 
-fn rolled_back() -> ClusterSituation {
+pub(crate) fn rolled_back() -> ClusterSituation {
     let mut s = failed(bad);
     assert_eq!(settle(&mut s), 1);
     s
 }
 
 /// The seconds until the rollback is recorded.
-fn takes(mut s: ClusterSituation) -> Option<u64> {
+pub(crate) fn takes(mut s: ClusterSituation) -> Option<u64> {
     (0..1_000).find(|second| {
         pass(&mut s, u64::from(*second > 0));
         s.rollback().is_some()
@@ -152,100 +151,10 @@ fn a_healthy_member_keeps_the_spec_also_while_it_is_evicted_and_the_rollout_ends
     let mut evicted = s.clone();
     stop(&mut evicted, 1, Some(PodFailure::Unschedulable("no node".into())));
     assert_eq!((settle(&mut evicted), s.members[1].member.blueprint.pod.as_str()), (0, "bad"));
-    pass(&mut s, 60);
-    assert_eq!(settle(&mut s), 0, "no member has run with the spec for ten minutes");
-    pass(&mut s, 540);
-    assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (2, None));
-}
-
-/// The seconds until the rollback ends.
-fn lasts(s: &mut ClusterSituation, every: u64) -> Option<u64> {
-    let found = (1..=3_000).find(|_| {
-        pass(s, every);
-        s.rollback().is_none()
-    });
-    found.map(|times| times * every)
-}
-
-#[test]
-fn the_spec_is_tried_again_at_doubling_intervals_and_gets_more_time() {
-    let mut s = rolled_back();
-    for (interval, patience) in [(60, 120), (120, 240), (240, 480), (480, 900), (960, 900)] {
-        assert_eq!(lasts(&mut s, 60), Some(interval));
-        record(&mut s);
-        assert_eq!(restart(&mut s), 1);
-        stop(&mut s, 1, None);
-        assert_eq!(takes(s.clone()), Some(patience));
-        crash_loop(&mut s, 1);
-        assert_eq!(settle(&mut s), 1);
-    }
-    edit(&mut s, |b| b.pod = "corrected".into());
-    assert_eq!(s.cluster.recorded.last_good.unwrap().retry, None);
-}
-
-#[test]
-fn no_attempt_after_a_crash_costs_a_write_and_none_follows_the_rollback_of_an_earlier_release() {
-    for voters in [1, 2] {
-        let mut s = healthy(voters);
-        edit(&mut s, bad);
-        let n = restart(&mut s);
-        crash_loop(&mut s, n);
-        assert_eq!((settle(&mut s), lasts(&mut s, 60)), (1, None));
-        stop(&mut s, n, Some(PodFailure::Unschedulable("its node reboots".into())));
-        pass(&mut s, 20);
-        assert!(s.rollback().is_some());
-        crash_loop(&mut s, n);
-        assert_eq!(lasts(&mut s, 1), Some(1), "no write is taken anyway");
-    }
-    let mut one_away = rolled_back();
-    stop(&mut one_away, 2, None);
-    pod_of(&mut one_away.members[2]).deleting = true;
-    let mut earlier = rolled_back();
-    earlier.cluster.recorded.last_good.as_mut().unwrap().retry = None;
-    assert_eq!([lasts(&mut one_away, 60), lasts(&mut earlier, 60)], [None; 2]);
-}
-
-/// The only member has gone back, because its Pod had no node.
-fn only_member_had_no_node(nodes: NodesView) -> ClusterSituation {
-    let mut s = ClusterSituation { nodes, ..healthy(1) };
-    edit(&mut s, bad);
-    restart(&mut s);
-    stop(&mut s, 0, Some(PodFailure::Unschedulable("no node".into())));
-    assert_eq!(takes(s.clone()), Some(45));
-    pass(&mut s, 45);
-    assert_eq!(settle(&mut s), 1);
-    s
-}
-
-#[test]
-fn the_only_member_tries_again_when_a_node_matches_or_else_after_ten_minutes() {
-    let mut unknown = only_member_had_no_node(NodesView::default());
-    assert_has(&report(&unknown).progressing.message, &["tries again later, which stops writes"]);
-    assert_eq!(lasts(&mut unknown, 60), Some(600));
-    let mut s = only_member_had_no_node(NodesView { none_for_target: true, ..NodesView::default() });
-    assert_has(&report(&s).progressing.message, &["tries again when a node matches"]);
-    assert_eq!(lasts(&mut s.clone(), 60), None);
-    pass(&mut s, 10);
-    s.nodes.none_for_target = false;
-    assert_eq!(lasts(&mut s, 1), Some(1));
-}
-
-#[test]
-fn the_only_member_that_serves_again_awaits_the_backoff_that_an_outage_has_cut_short() {
-    let mut s = only_member_had_no_node(NodesView::default());
-    stop(&mut s, 0, Some(PodFailure::Unschedulable("no node".into())));
-    pass(&mut s, 45);
-    serve(&mut s, 0);
-    assert_eq!((s.rollback(), next(&s)), (None, None));
     pass(&mut s, 600);
-    assert_eq!(next(&s), Some(0));
-}
-
-#[test]
-fn a_pause_that_15dba874_has_recorded_never_stops_the_only_member() {
-    let mut s = only_member_had_no_node(NodesView::default());
-    s.cluster.recorded.last_good.as_mut().unwrap().retry.as_mut().unwrap().crashed = None;
-    assert_eq!((lasts(&mut s, 600), next(&s)), (None, None));
+    assert_eq!(settle(&mut s), 0, "a retry so soon after the crash could cost the quorum");
+    pass(&mut s, 60);
+    assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (2, None));
 }
 
 #[test]
@@ -320,17 +229,6 @@ fn two_voters_restart_beside_a_stalled_member_only_on_request_or_if_they_keep_it
 }
 
 #[test]
-fn a_member_that_is_healthy_after_all_ends_the_rollback() {
-    let mut s = healthy(1);
-    edit(&mut s, bad);
-    restart(&mut s);
-    crash_loop(&mut s, 0);
-    record(&mut s);
-    serve(&mut s, 0);
-    assert_eq!((settle(&mut s), target(&s).pod.as_str()), (0, "bad"));
-}
-
-#[test]
 fn a_member_that_went_back_gets_its_time_while_another_tries_the_spec() {
     let mut s = failed(bad);
     crash_loop(&mut s, 2);
@@ -388,20 +286,6 @@ fn a_member_that_knows_the_leader_and_never_serves_goes_back_through_the_guard()
 }
 
 #[test]
-fn another_revision_or_a_requested_restart_tries_again() {
-    let again: [fn(&mut ClusterSituation); 2] = [
-        |s| edit(s, |b| b.version = Some(EtcdVersion::new(3, 6, 17))),
-        |s| s.cluster.restart = Some("noon".into()),
-    ];
-    for change in again {
-        let mut s = rolled_back();
-        change(&mut s);
-        assert_eq!((settle(&mut s), target(&s).pod.as_str()), (3, "bad"));
-        assert_eq!(s.cluster.recorded.last_good, None);
-    }
-}
-
-#[test]
 fn a_failed_edit_that_is_taken_back_leaves_no_trace() {
     let mut s = rolled_back();
     edit(&mut s, |b| *b = blueprint());
@@ -456,16 +340,6 @@ fn a_minor_is_taken_back_only_while_a_member_has_never_run_it() {
         assert_eq!(target(&s).version, version);
         assert_eq!(report(&s).progressing.reason == Reason::RolledBack, version != NEXT_MINOR);
     }
-}
-
-#[test]
-fn a_member_that_fails_with_both_specs_alternates() {
-    let mut s = failed(bad);
-    record(&mut s);
-    assert_eq!(restart(&mut s), 1);
-    assert_eq!(lasts(&mut s, 1), Some(60));
-    record(&mut s);
-    assert_eq!((restart(&mut s), target(&s).pod.as_str()), (1, "bad"));
 }
 
 #[test]
@@ -892,25 +766,6 @@ fn a_spec_with_which_etcd_runs_and_never_passes_its_startup_probe_is_taken_back(
 }
 
 #[test]
-fn a_spec_is_tried_again_at_once_if_members_fail_without_it_in_an_outage() {
-    let stands = |down: &[usize], trouble: Option<PodFailure>| {
-        let mut s = rolled_back();
-        for n in down {
-            stop(&mut s, *n, trouble.clone());
-            s.members[*n].crash_loop_at = Some(s.now);
-        }
-        pass(&mut s, 30);
-        s.rollback().is_some()
-    };
-    let killed = || Some(PodFailure::OutOfMemory);
-    assert!(!stands(&[0, 2], killed()) && !stands(&[0, 1, 2], killed()));
-    assert!(stands(&[0], killed()), "there is a quorum");
-    assert!(stands(&[0, 2], None), "their nodes may be rebooting");
-    assert!(!stands(&[0, 2], Some(PodFailure::Unschedulable("no node".into()))));
-    assert!(stands(&[0, 2], Some(PodFailure::CrashLooping("walpb: crc mismatch".into()))));
-}
-
-#[test]
 fn a_member_that_is_ahead_gets_a_larger_quota_and_keeps_its_revision() {
     let mut s = tried(bad, None);
     serve(&mut s, 1);
@@ -930,19 +785,4 @@ fn the_target_stays_during_a_pause_and_the_digest_of_its_revision_never_changes(
     let s = rolled_back();
     assert_eq!((s.target().unwrap().pod.as_str(), target(&s).pod.as_str()), ("bad", "p"));
     assert_eq!(s.rollback().unwrap().1.revision.as_deref(), Some("19bba88dd0c02c79"));
-}
-
-#[test]
-fn a_pause_of_an_earlier_release_restarts_no_member_and_ends_with_any_edit() {
-    let mut s = tried(bad, None);
-    serve(&mut s, 1);
-    assert_eq!(restart(&mut s), 2);
-    crash_loop(&mut s, 2);
-    settle(&mut s);
-    // It recorded the last good settings as the target, and no digest.
-    s.cluster.recorded.target.as_mut().unwrap().blueprint = blueprint();
-    s.cluster.recorded.last_good.as_mut().unwrap().rollback.as_mut().unwrap().revision = None;
-    assert_eq!((next(&s), settle(&mut s), s.rollback().is_some()), (None, 0, true));
-    edit(&mut s, |_| {});
-    assert_eq!(settle(&mut s), 2);
 }

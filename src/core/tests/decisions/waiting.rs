@@ -5,6 +5,7 @@ use etcd_operator_core::{
     member,
     reason::Reason,
     situation::*,
+    time::Time,
     view::*,
 };
 
@@ -49,6 +50,23 @@ fn a_waiting_member_gets_a_pod_and_asks_etcd_for_nothing() {
         member::decide(&situation(waiting(3))),
         MemberDecision::Wait { reason: Reason::WaitingToJoin, .. }
     ));
+}
+
+#[test]
+fn the_kubelet_is_reminded_at_doubling_intervals_until_the_pod_learns_of_its_turn() {
+    let reminds = |reminders, seconds: u64| {
+        let mut m = joined(2);
+        (m.probe, m.no_progress_since) = (unknown(), Some(Time(NOW.0 - seconds * 1_000)));
+        pod_of(&mut m).reminders = reminders;
+        match member::decide(&situation(m)) {
+            MemberDecision::Act(MemberAction::RemindKubelet { count, .. }) => Some(count),
+            _ => None,
+        }
+    };
+    for (sent, due) in [(0, 2), (1, 6), (2, 14)] {
+        assert_eq!([reminds(Some(sent), due - 1), reminds(Some(sent), due)], [None, Some(sent + 1)]);
+    }
+    assert_eq!([reminds(None, 99), reminds(Some(u32::MAX), 99)], [None; 2]);
 }
 
 #[test]

@@ -626,6 +626,7 @@ impl Operator {
             MemberAction::PatchPod { instruction, voter_label, .. } => {
                 ApiCall::PatchPod { m, rv: pod_rv, instruction, voter_label }
             }
+            MemberAction::RemindKubelet { .. } => unreachable!("this kubelet misses no change of a Pod"),
             MemberAction::DeletePod { pod_uid, ready, .. } => {
                 let seen = self.cache.pod(m).present().is_some_and(|p| p.view.ready);
                 if seen && !ready {

@@ -212,6 +212,8 @@ impl Cache {
         let pod_view = |p: &PodObj| PodView {
             outdated: outdated(p),
             matches_spec: !p.restored && member.pod_generation > 0 && p.has_settings(&member.blueprint),
+            lacks_certificates: (&p.made_from.tls.client, &p.made_from.tls.peer)
+                != (&member.blueprint.tls.client, &member.blueprint.tls.peer),
             made_from: if !p.restored {
                 p.view.made_from
             } else if outdated(p) {

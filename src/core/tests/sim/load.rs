@@ -399,8 +399,9 @@ impl World {
                 && self.file(p) + entries + 3 * 64 * MIB > volume
         };
         if let Some(m) = self.etcd.processes.iter().find(fills).map(|p| p.m) {
+            let has = self.server.pod(m).unwrap().made_from.clone();
             self.violated(|| {
-                format!("the WAL fills the volume of m{m} while the database is within its quota")
+                format!("the WAL fills the volume of m{m} while the database is within its quota: {has:?}")
             });
         }
     }

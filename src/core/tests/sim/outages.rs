@@ -124,9 +124,8 @@ impl World {
         self.load().away.push(LATE);
     }
 
-    fn set_pod(&mut self, pod: &str) {
-        let has_quota = self.server.cluster.as_ref().unwrap().view.has_quota;
-        self.set_spec(Blueprint { pod: pod.into(), ..self.spec() }, has_quota);
+    pub(crate) fn set_pod(&mut self, pod: &str) {
+        self.edit_rest(|spec| spec.pod = pod.into());
     }
 
     fn edit_rest(&mut self, change: impl FnOnce(&mut Blueprint)) {

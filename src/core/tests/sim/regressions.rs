@@ -610,3 +610,20 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
         &[|at| at.w.load.as_ref().is_some_and(|load| load.links.dropped.is_some()) && at.has_permit()],
     );
 }
+
+/// The schedules that have found a fault of a rollout, and that no short script reaches.
+mod slow {
+    use super::*;
+    use crate::sim::outages::OUTAGES;
+
+    #[test]
+    fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
+        let outages = [919, 4_019, 4_097, 5_625].map(|offset| OUTAGES.start + offset);
+        let edits = [1_940, 2_056, 2_963, 4_982].map(|offset| EDITS.start + offset);
+        for seed in outages.into_iter().chain(edits) {
+            if let Some(message) = schedule::run(seed, None).violation {
+                run::fail(seed, &message);
+            }
+        }
+    }
+}

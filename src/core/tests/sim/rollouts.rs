@@ -13,10 +13,6 @@ fn pause(w: &World) -> Option<&Rollback> {
     w.server.cluster.as_ref()?.view.recorded.pause().map(|(_, rollback)| rollback)
 }
 
-fn set_pod(w: &mut World, pod: &str) {
-    w.set_spec(Blueprint { pod: pod.into(), ..w.spec() }, false);
-}
-
 fn set_metadata(w: &mut World, metadata: impl Into<String>) {
     w.set_spec(Blueprint { metadata: metadata.into(), ..w.spec() }, false);
 }
@@ -69,12 +65,12 @@ fn a_member_that_goes_back_gets_a_label_that_admission_demands_by_now() {
         set_metadata(w, "m");
         w.run_for(10);
         w.load().demands_label = true;
-        set_pod(w, CRASHES);
+        w.set_pod(CRASHES);
         w.wait_until(|w| pause(w).is_some());
         w.run_for(35);
         let is_back = w.server.members.iter().all(|o| o.view.blueprint.pod == "t" && o.view.permit.is_none());
         w.require(is_back, "the member does not come back");
-        set_pod(w, "t");
+        w.set_pod("t");
     };
     script::run(1, steps, &[]);
     script::run(3, steps, &[]);
@@ -86,14 +82,14 @@ fn in_an_outage_an_edit_that_fits_no_node_reaches_one_member() {
         w.begin_edits(true, false);
         w.exceed_usual_memory();
         w.run_for(30);
-        set_pod(w, NO_NODE);
+        w.set_pod(NO_NODE);
         w.run_for(70);
         w.load().memory = USUAL_MEMORY;
         let ended = w.now;
         w.wait_for_writes();
         // The kubelet's backoff, and the time in which writes must last.
         w.require(w.now.since(ended).as_secs() < 150, "writes wait for the edit");
-        set_pod(w, "t");
+        w.set_pod("t");
     };
     script::run(3, steps, &[]);
 }
@@ -102,13 +98,13 @@ fn in_an_outage_an_edit_that_fits_no_node_reaches_one_member() {
 fn members_that_cannot_join_do_not_block_the_edit_that_lets_them() {
     let steps = |w: &mut World| {
         w.begin_edits(false, false);
-        set_pod(w, CROWDS);
+        w.set_pod(CROWDS);
         w.run_for(5);
         w.wait_until(World::is_at_rest);
         w.server.edit_cluster(|c| c.view.replicas = 5);
         w.run_for(250);
         w.require(w.is_crowded() && !w.is_at_rest(), "there is room");
-        set_pod(w, "u");
+        w.set_pod("u");
         w.wait_for(|w| {
             w.require(pause(w).is_none(), "the cure is blamed");
             w.is_at_rest().then_some(())
@@ -121,7 +117,7 @@ fn members_that_cannot_join_do_not_block_the_edit_that_lets_them() {
 fn a_label_reaches_a_single_member_and_does_not_repeat_its_outage() {
     let steps = |w: &mut World| {
         w.begin_edits(true, false);
-        set_pod(w, NO_NODE);
+        w.set_pod(NO_NODE);
         w.wait_until(|w| pause(w).is_some());
         w.wait_for_writes();
         let before = pods(w);
@@ -129,7 +125,7 @@ fn a_label_reaches_a_single_member_and_does_not_repeat_its_outage() {
         w.run_for(100);
         w.require(pods(w) == before && pause(w).is_some(), "the spec is tried again");
         w.require(w.server.members[0].view.blueprint.metadata == "m", "the label does not arrive");
-        set_pod(w, "t");
+        w.set_pod("t");
     };
     script::run(1, steps, &[]);
 }
@@ -140,7 +136,7 @@ fn an_edit_moves_members_off_a_node_pool_that_is_gone() {
         w.begin_edits(true, false);
         w.retire("t".into());
         w.run_for(10);
-        set_pod(w, "u");
+        w.set_pod("u");
         w.run_for(30);
         let takes_writes = w.try_write();
         w.require(takes_writes, "writes wait for a timeout");

@@ -182,6 +182,7 @@ pub(crate) fn member(decision: &MemberDecision) -> String {
         MemberAction::PatchPod { instruction, .. } => {
             format!("tells its Pod how to start again, {}", start(instruction))
         }
+        MemberAction::RemindKubelet { .. } => "reminds the kubelet of its Pod".into(),
         MemberAction::DryRunPod { .. } => "asks whether its next Pod would be admitted".into(),
         MemberAction::DeletePod { why, .. } => format!("deletes its Pod: {}", because(*why)),
         MemberAction::ClaimPvc { .. } => "becomes the owner of its PVC".into(),

@@ -264,6 +264,8 @@ impl Server {
                     running: false,
                     outdated: false,
                     matches_spec: false,
+                    lacks_certificates: false,
+                    reminders: None,
                     gated: false,
                     awaits_injected: None,
                     jwt_key: None,

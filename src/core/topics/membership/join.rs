@@ -1,5 +1,7 @@
 //! How a member joins etcd: its bootstrap flags, the add as a learner, the promotion, and what its status records.
 
+use std::time::Duration;
+
 use crate::{
     action::{MemberAction, MemberDecision, wait, wait_soon},
     etcd::Probe,
@@ -10,6 +12,9 @@ use crate::{
     situation::{MemberSituation, ObservedList, Owner},
     view::{JoinInstruction, MemberView, PodView},
 };
+
+/// The time until the first reminder of the kubelet. Each further one waits twice as long.
+const FIRST_REMINDER: Duration = Duration::from_secs(2);
 
 /// The bootstrap flags for starting this member now. None if the member may not start.
 ///
@@ -59,6 +64,19 @@ pub(crate) fn join(s: &MemberSituation) -> Option<MemberDecision> {
         }
         _ => Some(wait(Reason::RemovedFromEtcd)),
     }
+}
+
+/// A waiting Pod learns of its turn from a downward API file. A busy kubelet sometimes leaves that file stale until its periodic
+/// sync, 60 to 90 s later, or until the Pod changes again.
+pub(crate) fn remind_kubelet(s: &MemberSituation) -> Option<MemberDecision> {
+    let pod = s.facts.pod.present().filter(|pod| pod.instruction != Some(JoinInstruction::Wait))?;
+    let count = pod.reminders?.saturating_add(1);
+    let due = s.facts.no_progress_since? + FIRST_REMINDER.saturating_mul(2_u32.saturating_pow(count) - 1);
+    Some(if s.now < due {
+        MemberDecision::Wait { reason: Reason::MemberNotStarted, again: due.since(s.now) }
+    } else {
+        MemberDecision::Act(MemberAction::RemindKubelet { pod_uid: pod.uid.clone(), count })
+    })
 }
 
 /// Records the result of the last probe in the member's status.

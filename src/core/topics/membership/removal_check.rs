@@ -55,7 +55,9 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
         return dead_voter(s, list, facts);
     }
     let Some(wanted) = s.wanted() else { return RemovalCheck::Hold(Reason::NotKnownYet) };
-    let others_serve = s.serving() == s.voters().count();
+    // A member that was down restarts without asking the guard, and may serve for a moment before that.
+    let restarts = |m: &MemberFacts| m.awaits_restart() && !m.member.worked_before_restart();
+    let others_serve = s.voters().all(|m| m.probe.serves() && (m.member.name == *name || !restarts(m)));
     match facts.probe.serves() {
         false => RemovalCheck::Hold(Reason::NotKnownYet),
         // A lost member goes before a healthy one. Otherwise the guard would wait for the lost member, which waits for this

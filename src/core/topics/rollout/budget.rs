@@ -143,7 +143,11 @@ pub(crate) fn apply(s: &ClusterSituation, derived: Derived, next: &mut Blueprint
 fn count_at_rest(s: &ClusterSituation, next: &Blueprint) -> Option<u64> {
     let inputs = |b: &Blueprint| (b.size, b.quota, b.wal, b.max_request, b.version);
     let target = s.target().filter(|target| inputs(target) == inputs(next) && target.pod == next.pod)?;
-    target.snapshot_count.filter(|_| next.size.is_some_and(|size| size < disk::ROOMY_VOLUME))
+    let size = next.size.filter(|size| *size < disk::ROOMY_VOLUME)?;
+    // A count above theirs was only held back until all voters serve.
+    let theirs =
+        disk::snapshot_count_for(size, next.quota, next.wal.unwrap_or(disk::DEFAULT_WAL), next.max_request);
+    target.snapshot_count.map(|count| count.min(theirs))
 }
 
 /// The highest quota that a member has or runs with.

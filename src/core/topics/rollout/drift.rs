@@ -75,8 +75,16 @@ pub(super) fn to_update(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason>
 /// only in a retry.
 fn renewal(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let target = s.followed()?;
-    let is_retried = s.cluster.recorded.pause().is_none() && metadata::needs_new_pod(s, target, m);
-    to_update(s, m).or((has_outdated_pod(m) || is_retried).then_some(Reason::SpecChanged))
+    let needs_new_pod = match s.cluster.recorded.pause() {
+        Some(_) => has_outdated_pod(m) && lacks_irreversible_part(m),
+        None => has_outdated_pod(m) || metadata::needs_new_pod(s, target, m),
+    };
+    to_update(s, m).or(needs_new_pod.then_some(Reason::SpecChanged))
+}
+
+/// Whether the Pod lacks the quota or the certificates in the member's spec. No pause holds those back.
+fn lacks_irreversible_part(m: &MemberFacts) -> bool {
+    m.quota() != m.member.blueprint.quota || m.pod.present().is_some_and(|pod| pod.lacks_certificates)
 }
 
 /// With OnDelete, a sentence for the status about the members that do not serve and wait for a new Pod.

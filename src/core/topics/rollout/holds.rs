@@ -9,7 +9,7 @@ use super::{downgrade, drift, log_padding, upgrade};
 use crate::{
     etcd::Alarm,
     evidence::{canary, lost_copy, placement},
-    health::{awaits_growth, fallback, has_new_settings},
+    health::awaits_growth,
     ids::MemberName,
     reason::Reason,
     running::{has_settings, must_run, stalled_for, up_with},
@@ -72,7 +72,6 @@ pub(super) enum Hold {
     Canary(MemberName),
     MayComeBack,
     RestorePending,
-    RetryNotDue,
     GrowsFirst { cluster: String },
 }
 
@@ -111,7 +110,6 @@ impl fmt::Display for Hold {
                 )
             }
             Hold::MayComeBack => write!(f, "the quorum needs it, and it may come back with its current spec"),
-            Hold::RetryNotDue => write!(f, "its restart would stop writes, and the next retry is not due"),
             Hold::RestorePending => write!(f, "a restore in place is about to replace it"),
             Hold::GrowsFirst { cluster } => write!(
                 f,
@@ -141,7 +139,6 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (canary, &[Permitted, Down, NoSpace, Routine]),
     (may_come_back, &[Down]),
     (restore_pending, &[Routine]),
-    (retry_not_due, &[Routine]),
     (grows_first, &[Routine]),
 ];
 
@@ -284,14 +281,6 @@ fn may_come_back(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
 
 fn restore_pending(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
     s.staged.as_ref().filter(|_| update.reason == Reason::SpecChanged).map(|_| Hold::RestorePending)
-}
-
-/// An outage ends a pause before its backoff is over. If the last good revision serves after all, a retry that stops writes waits.
-fn retry_not_due(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
-    let is_early = fallback(s)?.retry.is_some_and(|retry| s.now < retry.after);
-    let is_untried = !s.members.iter().any(|m| has_new_settings(s, m));
-    let is_requested = drift::is_restart_requested(s, update.member);
-    (is_early && is_untried && !s.has_spare_voter() && !is_requested).then_some(Hold::RetryNotDue)
 }
 
 fn grows_first(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {

@@ -5,7 +5,7 @@ use super::{
     holds::{self, Hold, Update, Urgency},
     metadata, pod_budget,
     policy::{self, Decision, Member, Pause, Phase, Revision, Rollout, Service, State, Symptom},
-    volume_expansion,
+    rollback, volume_expansion,
 };
 use crate::{
     disk,
@@ -57,12 +57,18 @@ impl<'a> Input<'a> {
         let (s, phase) = (self.s, self.phase);
         let members: Vec<Member> = self.entries.iter().map(|e| Member { held: held(e), ..e.seen }).collect();
         let is_only_metadata = phase == Phase::FirstAttempt && !health::is_on_trial(s);
+        // An earlier release has recorded no retry. Its members stay as it would have left them.
+        let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
+        let is_requested = phase == Phase::Retry && s.staying().any(|m| drift::is_restart_requested(s, m));
         policy::decide(Rollout {
             members: &members,
             phase,
             service: service(s),
             has_spare: s.has_spare_voter(),
             may_restart: !s.is_outside_window() && !is_only_metadata,
+            backoff_is_over: retry.is_some_and(|retry| retry.after <= s.now) || is_requested,
+            // An earlier release has not recorded whether it has.
+            has_crashed: retry.is_some_and(|retry| retry.crashed != Some(false)),
             has_broken_link: !s.cluster.recorded.broken_links.is_empty(),
         })
     }
@@ -88,14 +94,12 @@ fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> Phase {
         counts_as_failed(s, m) && metadata::may_be_cause(m) && health::has_new_metadata(s, m)
     };
     match &good.rollback {
-        Some(_) if s.rollback().is_none() => Phase::Edited,
-        // An earlier release has recorded no retry, or no `crashed`. Its members stay as it would have left them.
+        Some(_) if s.rollback().is_none() || rollback::is_the_spec(s, good) => Phase::Superseded,
         Some(rollback) => Phase::Paused(Pause {
             by: members.position(|m| m.member.name == rollback.member && m.member.stays()),
-            backoff_is_over: good.retry.is_some_and(|retry| retry.after <= s.now),
-            is_worth_a_stop: good.retry.is_some_and(|retry| retry.crashed == Some(false))
-                && !s.nodes.none_for_target,
+            lacks_node: s.nodes.none_for_target,
             has_other_metadata: metadata::can_swap(s),
+            clears_metadata: metadata::is_blamed(s) && metadata::is_cleared(s, good),
             restores: s.staged.is_some()
                 || s.cluster
                     .recorded
@@ -134,6 +138,7 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
         stale: due.is_some() && (has_wanted || is_paused || needs_certificates()),
         full,
         restarted: s.is_voter(m) && is_restarted(s, m),
+        crashed: health::has_crashed(s, m),
         held: false,
     };
     Entry { seen, update, is_outdated: due.is_some(), hold: holds::first(s, &update) }

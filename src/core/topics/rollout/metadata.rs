@@ -30,6 +30,12 @@ pub(super) fn works_with(s: &ClusterSituation, settings: &Blueprint) -> bool {
     s.voters().filter(is_tried).any(|m| health::unhealthy(s, m).is_none())
 }
 
+/// Whether the target's labels and annotations are new, and work with the last good settings.
+pub(super) fn is_cleared(s: &ClusterSituation, good: &LastGood) -> bool {
+    s.target().is_some_and(|target| target.metadata != good.blueprint.metadata)
+        && works_with(s, &good.blueprint)
+}
+
 /// Whether a retry is under way, and no Pod has worked with the target's labels and annotations yet.
 pub(super) fn is_retried(s: &ClusterSituation, good: &LastGood) -> bool {
     let is_unproved =

@@ -74,6 +74,8 @@ pub(super) struct Member {
     pub full: bool,
     /// Whether the operator has restarted it while it worked, and it is not back yet.
     pub restarted: bool,
+    /// Whether etcd has crashed in it in the last ten minutes, with new settings, after it had joined.
+    pub crashed: bool,
     /// Whether a check in `holds.rs` says "not yet".
     pub held: bool,
 }
@@ -91,8 +93,8 @@ pub(super) enum Phase {
     Paused(Pause),
     /// The target is tried again.
     Retry,
-    /// During a pause, the user has changed the revision or requested a restart.
-    Edited,
+    /// During a pause, the user has changed the revision or requested a restart, or nothing is left to take back.
+    Superseded,
 }
 
 /// What matters for the end of a pause.
@@ -100,11 +102,12 @@ pub(super) enum Phase {
 pub(super) struct Pause {
     /// The member that has failed, unless it is leaving or gone.
     pub by: Option<usize>,
-    pub backoff_is_over: bool,
-    /// Whether a retry is worth a stop of writes: etcd has not crashed with the target, and a node matches it.
-    pub is_worth_a_stop: bool,
+    /// Whether no node matches the target.
+    pub lacks_node: bool,
     /// Whether the last good revision has yet to be tried with the other labels and annotations, the old or the new ones.
     pub has_other_metadata: bool,
+    /// Whether the new labels and annotations were blamed, and a Pod that has them works.
+    pub clears_metadata: bool,
     /// Whether a restore in place is pending. Its first member gets the last good revision, and a retry would discard that member.
     pub restores: bool,
 }
@@ -132,6 +135,10 @@ pub(super) struct Rollout<'a> {
     /// Whether a healthy voter may be restarted for the target. False outside the maintenance window. Also false in the first
     /// attempt of an edit that changes only labels and annotations.
     pub may_restart: bool,
+    /// Whether the backoff after the last failure has passed, or a user has asked for the retry that is under way.
+    pub backoff_is_over: bool,
+    /// Whether etcd has crashed with the target in an earlier attempt.
+    pub has_crashed: bool,
     pub has_broken_link: bool,
 }
 
@@ -163,7 +170,7 @@ pub(super) enum Step {
 pub(super) enum Wait {
     /// See [`Member::held`].
     Held,
-    /// This voter is not healthy.
+    /// This member is not healthy.
     NotHealthy(usize),
     /// This voter has the target, and etcd has yet to start with it anywhere.
     Untried(usize),
@@ -171,11 +178,13 @@ pub(super) enum Wait {
     KeepsItsTurn,
     /// The quorum needs the member.
     Needed,
+    /// The backoff after the last failure is not over.
+    Backoff,
 }
 
 /// The first of these rules that applies decides.
 pub(super) fn decide(rollout: Rollout<'_>) -> Decision {
-    let step = (rollout.start_over_after_an_edit())
+    let step = (rollout.start_over())
         .or_else(|| rollout.pause_for_a_failure())
         .or_else(|| rollout.resume_after_a_false_alarm())
         .or_else(|| rollout.swap_metadata())
@@ -199,8 +208,8 @@ impl Member {
 /// When the rollout pauses and resumes.
 impl Rollout<'_> {
     /// What has failed with one spec says nothing about another.
-    fn start_over_after_an_edit(&self) -> Option<Step> {
-        (self.phase == Edited).then_some(Step::StartOver)
+    fn start_over(&self) -> Option<Step> {
+        (self.phase == Superseded).then_some(Step::StartOver)
     }
 
     /// A member that fails with a new target may do better with the last good revision.
@@ -217,6 +226,7 @@ impl Rollout<'_> {
         let mut outdated = self.members.iter().filter(lacks_target);
         // The voters' old Pods may take the room that a new member needs. A voter shows whether the target works.
         if m.joining
+            && !m.crashed
             && ((self.has_spare && self.may_restart)
                 || (m.state == Failed(KeptOut) && outdated.next().is_some()))
         {
@@ -229,12 +239,14 @@ impl Rollout<'_> {
         !m.restarted && outdated.any(|other| other.full || may_reject(other))
     }
 
-    /// The member that paused the rollout was only slow: it works before it has gone back.
+    /// The member that paused the rollout was only slow, and works before it has gone back. Or the blamed labels work.
     fn resume_after_a_false_alarm(&self) -> Option<Step> {
-        let by = self.pause().filter(|pause| !pause.restores)?.by.and_then(|n| self.members.get(n));
+        let pause = self.pause().filter(|pause| !pause.restores)?;
+        let by = pause.by.and_then(|n| self.members.get(n));
         let is_healthy =
             by.is_some_and(|m| m.state == Healthy && m.revision == Target) && !self.has_broken_link;
-        (is_healthy || self.members.iter().any(|m| m.state == CameBack)).then_some(Step::Resume)
+        let has_come_back = self.members.iter().any(|m| m.state == CameBack);
+        (is_healthy || has_come_back || pause.clears_metadata).then_some(Step::Resume)
     }
 
     /// Admission may depend on a label or an annotation, whichever settings the Pod has.
@@ -250,7 +262,7 @@ impl Rollout<'_> {
         let is_due = match self.service {
             Service::NoQuorum | Service::Unreachable => self.last_good_fails_too(),
             Service::ReadsOnly if self.members.iter().any(|m| m.full) => self.is_at_rest(),
-            _ => pause.backoff_is_over && (self.last_good_fails_too() || self.can_spare_a_voter(pause)),
+            _ => self.backoff_is_over && (self.last_good_fails_too() || self.can_spare_a_voter(pause)),
         };
         let is_going_back = |m: &Member| matches!(m.state, Failed(_) | Refused) && m.revision != LastGood;
         (is_due && !self.members.iter().any(is_going_back)).then_some(Step::Resume)
@@ -268,9 +280,9 @@ impl Rollout<'_> {
             .all(|m| m.has_failed() || (matches!(m.state, Healthy | Down(_) | Lost) && !m.restarted))
     }
 
-    /// With one or two voters, a retry stops writes. It happens anyway if it is worth that, and no member is joining.
+    /// With one or two voters, a retry stops writes. It happens anyway if the target may work by now, and no member is joining.
     fn can_spare_a_voter(&self, pause: Pause) -> bool {
-        let is_worth_it = pause.is_worth_a_stop && !self.members.iter().any(|m| m.joining);
+        let is_worth_it = !self.has_crashed && !pause.lacks_node && !self.members.iter().any(|m| m.joining);
         self.may_restart && (self.has_spare || is_worth_it) && self.voters().all(|(_, m)| m.state == Healthy)
     }
 
@@ -327,7 +339,7 @@ impl Rollout<'_> {
             Down(_) => self.await_its_turn(m),
             _ if m.full => self.await_restarted_voter(),
             Impaired(_) => self.await_serving_voters(n, m),
-            Healthy | Starting | Unknown => self.await_healthy_voters(n),
+            Healthy | Starting | Unknown => self.await_backoff(m).or_else(|| self.await_healthy_voters(n)),
         };
         m.held.then_some(Wait::Held).or_else(for_its_pod).or_else(|| self.await_first_start(m))
     }
@@ -353,9 +365,19 @@ impl Rollout<'_> {
             .or(is_needed.then_some(Wait::Needed))
     }
 
-    /// A member that may be serving restarts only while all other voters are healthy.
+    /// An outage ends a pause early. A working member still awaits the backoff after a crash, or if its retry would stop writes
+    /// although the last good revision serves after all.
+    fn await_backoff(&self, m: &Member) -> Option<Wait> {
+        let is_early = self.phase == Retry && !self.backoff_is_over && m.revision != Target;
+        let stops_writes = !self.has_spare && self.members.iter().all(|m| m.revision == LastGood);
+        (is_early && (self.has_crashed || stops_writes)).then_some(Wait::Backoff)
+    }
+
+    /// A member that may be serving restarts only while all other voters are healthy, and no joiner has crashed with the target.
     fn await_healthy_voters(&self, n: usize) -> Option<Wait> {
-        self.await_voters(n, |state| state == Healthy)
+        let warns = |(other, m): &(usize, &Member)| *other != n && m.crashed && m.revision == Target;
+        let crashed = self.members.iter().enumerate().find(warns).map(|(other, _)| Wait::NotHealthy(other));
+        self.await_voters(n, |state| state == Healthy).or(crashed)
     }
 
     fn await_voters(&self, n: usize, is_fit: impl Fn(State) -> bool) -> Option<Wait> {

@@ -14,10 +14,12 @@ use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
+    facts::crash_loop::RESET_AFTER,
     health::{self, Direction, fallback, is_on_trial},
     lost::lost_volume,
     reason::Reason,
-    record::{LastGood, Rollback},
+    record::{LastGood, Retry, Rollback},
+    running::STUCK,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     version::EtcdVersion,
@@ -36,6 +38,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     good.broken_links = health::broken_anyway(s, &good);
+    good.retry = good.retry.map(|retry| note_crashes(s, retry));
     // The backoff belongs to one revision.
     let is_edited = good.retry.is_some_and(|retry| retry.generation != s.cluster.generation);
     // New labels and annotations are no cure for a crash.
@@ -49,17 +52,10 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     {
         (rollback.generation, retry.generation) = (s.cluster.generation, s.cluster.generation);
     }
-    let version =
-        upgrade::way_back(s, &good.blueprint, good.rollback.as_ref().map(|rollback| &rollback.member));
-    let has_moved = std::mem::replace(&mut good.blueprint.version, version) != version;
-    // If only the minor has changed and must stay, there is nothing to take back.
-    if has_moved && (&good.blueprint.pod, version) == (&s.cluster.blueprint.pod, s.cluster.blueprint.version)
-    {
-        (good.rollback, good.retry) = (None, None);
-    }
-    if good.blueprint.metadata != target.metadata && metadata::works_with(s, &good.blueprint) {
+    let failed = good.rollback.as_ref().map(|rollback| &rollback.member);
+    good.blueprint.version = upgrade::way_back(s, &good.blueprint, failed);
+    if metadata::is_cleared(s, &good) && !metadata::is_blamed(s) {
         good.blueprint.metadata.clone_from(&target.metadata);
-        good.rollback.take_if(|_| metadata::is_blamed(s));
     }
     // A version or a TLS stage that is held back for now keeps its backoff.
     let is_held = good.retry.is_some() && !differ(target, &good.blueprint) && !is_spec(s, target);
@@ -70,6 +66,30 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let metadata = Some(good.blueprint.metadata)
         .filter(|had| *had != target.metadata && !metadata::works_with(s, target))?;
     Some(Box::new(LastGood::of(Blueprint { metadata, ..target.clone() }, s.wanted().unwrap_or(0))))
+}
+
+/// Whether the last good revision has become the spec, as when only the minor has changed and must stay.
+pub(super) fn is_the_spec(s: &ClusterSituation, good: &LastGood) -> bool {
+    let (good, spec) = (&good.blueprint, &s.cluster.blueprint);
+    let has_same_metadata = good.metadata == spec.metadata || !metadata::is_blamed(s);
+    (&good.pod, good.version) == (&spec.pod, spec.version)
+        && has_same_metadata
+        && s.cluster.recorded.tls_pass.is_none()
+}
+
+/// The backoff with etcd's last crash with the target. While other members have the target, a retry could cost the quorum, so it
+/// awaits the end of the probation.
+fn note_crashes(s: &ClusterSituation, retry: Retry) -> Retry {
+    let tries = || s.members.iter().filter(|m| health::has_target(s, m) && health::has_new_settings(s, m));
+    let crash = |m: &MemberFacts| match m.crashes() && s.is_voter(m) {
+        true => Some(s.now),
+        false => m.starts.crashed.filter(|_| health::has_crashed(s, m)),
+    };
+    let Some(end) = tries().filter_map(crash).max().map(|at| at + RESET_AFTER) else { return retry };
+    // With the margin, a crash loop costs one write a minute.
+    let after =
+        if tries().count() > 1 && retry.after < end { (end + STUCK).in_whole_seconds() } else { retry.after };
+    Retry { after, crashed: Some(true), ..retry }
 }
 
 fn is_spec(s: &ClusterSituation, target: &Blueprint) -> bool {

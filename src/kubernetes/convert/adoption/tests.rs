@@ -251,6 +251,18 @@ fn a_pod_of_a_former_etcdmember_is_outdated_only_if_the_spec_has_changed() {
 }
 
 #[test]
+fn a_pod_lacks_the_certificates_that_it_does_not_mount() {
+    let mut member = member_of(&formed("c", json!({})), false);
+    let pod =
+        json!({"spec": {"containers": [], "volumes": [{"name": "tls", "secret": {"secretName": "old"}}]}});
+    let pod: Pod = serde_json::from_value(pod).unwrap();
+    for (name, lacks) in [("old", false), ("new", true)] {
+        member.spec.tls = serde_json::from_value(json!({"peerSecretRef": {"name": name}})).unwrap();
+        assert_eq!(lacks_certificates(&pod, &member), lacks);
+    }
+}
+
+#[test]
 fn a_volume_records_the_last_recovery_also_after_the_status_has_forgotten_its_details() {
     let recovery = |phase: &str| json!({"request": "r", "survivor": "other", "phase": phase, "begun": "1970-01-01T00:00:07Z"});
     let recorded = |mut status: serde_json::Value| {

@@ -179,6 +179,14 @@ fn a_restore_waits_for_an_init_container_and_for_no_sidecar() {
 }
 
 #[test]
+fn reminders_count_only_while_the_pod_waits_to_join() {
+    let mut waits = with(&[up(names::WAIT_CONTAINER)], &[held("etcd")]);
+    assert_eq!(view(waits.clone()).reminders, Some(0));
+    waits.annotations_mut().insert(labels::JOIN_REMINDERS.into(), "2".into());
+    assert_eq!([view(waits).reminders, view(with(&[], &[up("etcd")])).reminders], [Some(2), None]);
+}
+
+#[test]
 fn the_operators_image_is_trouble_only_for_a_member_that_cannot_do_without_it() {
     let unpulled = || with(&[waits(names::WAIT_CONTAINER, "ImagePullBackOff", "")], &[held("etcd")]);
     let replaced = view(unpulled());
