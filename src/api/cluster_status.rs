@@ -212,7 +212,7 @@ pub struct RetryStatus {
     /// The spec is not tried again before this time, except in an outage.
     pub after: Time,
 
-    /// Whether etcd has crashed with the spec. If so, a retry reaches a second member only after ten minutes without a crash. One or
+    /// Whether etcd has crashed with the spec. If so, a retry waits ten minutes after each member. One or
     /// two voters are restarted for a retry only if this is false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crashed: Option<bool>,

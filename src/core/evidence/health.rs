@@ -150,7 +150,7 @@ pub(crate) enum Unhealthy<'a> {
     Gated(&'a MemberName),
     #[error("member {0}: {1}")]
     Sidecar(&'a MemberName, UnreadyContainer<'a>),
-    #[error("etcd has crashed with the new settings, so member {} must first run with them for {} minutes", .0, RESET_AFTER.as_secs() / 60)]
+    #[error("etcd has crashed with the new settings, so member {} and its peers must first run for {} minutes", .0, RESET_AFTER.as_secs() / 60)]
     Crashed(&'a MemberName),
     #[error("{}", .0.message())]
     LinkBroken(Direction<'a>),
@@ -213,16 +213,16 @@ pub(crate) fn has_crashed(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 /// Whether a crash has shown that the member's new settings may fail late, as a memory limit does under load. They prove nothing
-/// until etcd has run with them for as long as it takes a crash loop to end. In a retry, one member must have done so.
+/// until etcd has run with them for as long as it takes a crash loop to end. In a retry every voter must have
+/// served for that long, because the one that has crashed may have gone back.
 pub(crate) fn is_on_probation(s: &ClusterSituation, m: &MemberFacts) -> bool {
     if s.cluster.recorded.pause().is_some() {
         return has_crashed(s, m);
     }
-    let has_lasted = |other: &MemberFacts| {
-        has_target(s, other) && serving_since(other).is_some_and(|since| s.now.since(since) >= RESET_AFTER)
-    };
+    let is_young =
+        |voter: &MemberFacts| serving_since(voter).is_some_and(|since| s.now.since(since) < RESET_AFTER);
     let crashed_before = |good: &LastGood| good.retry.is_some_and(|retry| retry.crashed == Some(true));
-    let is_retried = fallback(s).is_some_and(crashed_before) && !s.voters().any(has_lasted);
+    let is_retried = fallback(s).is_some_and(crashed_before) && s.voters().any(is_young);
     has_target(s, m) && (has_crashed(s, m) || is_retried)
 }
 

@@ -13,7 +13,7 @@ use crate::{
     etcd::Probe,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
-    state::MemberState::Stalled,
+    state::MemberState::{BackOff, Stalled},
     view::{PodFailure, PodView, Presence},
 };
 
@@ -216,5 +216,7 @@ pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether a voter that the operator has restarted is about to be back.
 pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
-    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && m.state < Stalled)
+    let is_expected =
+        |m: &MemberFacts| m.state < if m.member.worked_before_restart() { Stalled } else { BackOff };
+    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && is_expected(m))
 }

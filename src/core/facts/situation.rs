@@ -119,6 +119,14 @@ impl MemberFacts {
         self.pod.present().zip(self.member.permit.as_ref()).is_some_and(|(pod, permit)| !pod.fulfils(permit))
     }
 
+    /// Whether it has served in its present Pod.
+    pub(crate) fn has_served(&self) -> bool {
+        self.pod
+            .present()
+            .zip(self.last_up.as_ref())
+            .is_some_and(|(pod, up)| up.served && up.pod_uid == pod.uid)
+    }
+
     /// See [`PodView::crashes`].
     pub(crate) fn crashes(&self) -> bool {
         self.pod.present().is_some_and(PodView::crashes)

@@ -26,11 +26,6 @@ impl Time {
         let year = days / 146_097 * 400 + year + month / 10;
         format!("{year}-{:02}-{:02}", (month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1)
     }
-
-    /// Rounded down, as a status stores it.
-    pub(crate) fn in_whole_seconds(self) -> Time {
-        Time(self.0 / 1_000 * 1_000)
-    }
 }
 
 impl Add<Duration> for Time {

@@ -582,11 +582,10 @@ fn obstacle(s: &ClusterSituation) -> Option<Obstacle<'_>> {
         ClusterDecision::Wait(wait) => return Some(Obstacle::Change(wait.reason())),
         _ => {}
     }
-    // A defragmentation would stop writes now, and will not once a further voter has joined.
-    if s.grows_first() {
-        return Some(Obstacle::Change(Reason::MemberJoining));
-    }
     let is_probed = |m: &MemberFacts| !matches!(m.probe, Probe::Unknown { .. });
     let down = |m: &&MemberFacts| s.is_voter(m) && (m.is_down() || (is_probed(m) && !m.probe.serves()));
-    s.members.iter().find(down).map(|m| Obstacle::VoterDown(&m.member.name))
+    // A defragmentation would stop writes now, and will not once a further voter has joined.
+    let grows = || s.grows_first().then_some(Obstacle::Change(Reason::MemberJoining));
+    let restarts = || s.restarting().map(|_| Obstacle::Change(Reason::RollingUpdate));
+    s.members.iter().find(down).map(|m| Obstacle::VoterDown(&m.member.name)).or_else(grows).or_else(restarts)
 }

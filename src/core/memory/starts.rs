@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     ids::Uid, observed::ObservedMember, running::STUCK, spec::Blueprint, starts::Starts, time::Time,
+    view::PodFailure,
 };
 
 /// With so many Pods given up, the next one gets over four hours, or else `pendingTimeoutSeconds`.
@@ -64,7 +65,8 @@ impl StartsWatch {
         let Some(pod) = pod else { return };
         // A new member exits until its peers know it. A crash before this process began counts as one that has just happened.
         let has_crashed = pod.restarts > same.as_ref().map_or(0, |last| last.restarts);
-        if has_crashed && member.had_data() && (pod.made_from >= member.pod_generation || pod.matches_spec) {
+        let counts = member.had_data() || pod.trouble == Some(PodFailure::OutOfMemory);
+        if has_crashed && counts && (pod.made_from >= member.pod_generation || pod.matches_spec) {
             self.seen.crashed = Some(now);
             self.crashed_with = Some(Box::new(member.blueprint.clone()));
         }

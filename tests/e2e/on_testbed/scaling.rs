@@ -171,14 +171,14 @@ async fn a_member_joins_although_the_kubelet_has_left_its_file_stale() {
     });
     let pod = waiting.await.unwrap();
     let (name, uid) = (pod.name_any(), pod.uid().unwrap());
-    scene.edit("db", json!({"spec": {"paused": true}})).await;
+    scene.edit("db", json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: "true"}}})).await;
     let container = eventually("its container", LIMIT, async || {
         let in_pod = Vec::from_iter(frozen::find("environ", |word| word == format!("HOSTNAME={name}")));
         let mut waiters = frozen::find("cmdline", |word| word == names::WAIT_CONTAINER);
         waiters.find(|(waiter, _)| in_pod.iter().any(|(id, _)| id == waiter)).ok_or("none".to_owned())
     });
     let frozen = Frozen::these(vec![container.await.unwrap().0]);
-    scene.edit("db", json!({"spec": {"paused": false}})).await;
+    scene.edit("db", json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: null}}})).await;
 
     let file = format!("pods/{uid}/volumes/kubernetes.io~downward-api/join/existing");
     let filled = eventually("its turn", LIMIT, async || {

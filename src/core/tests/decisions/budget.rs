@@ -5,7 +5,7 @@ use etcd_operator_core::{
     condition::ConditionStatus,
     disk::{self, DEFAULT_QUOTA, MIB},
     reason::Reason,
-    record::{ClusterRecord, Derived, VolumeReplacement},
+    record::{ClusterRecord, Derived, LastGood, Rollback, VolumeReplacement},
     situation::ClusterSituation,
     spec::{Blueprint, Drift},
     topics::rollout::pod_budget,
@@ -410,7 +410,27 @@ fn a_count_that_was_held_back_falls_on_a_small_volume_too() {
     assert_eq!(target(&s).snapshot_count, held);
     serve(&mut s, 2);
     record(&mut s);
-    assert_eq!(target(&s).snapshot_count, Some(25));
+    assert_eq!(target(&s).snapshot_count, Some(9));
+}
+
+#[test]
+fn a_pause_keeps_the_count_that_an_earlier_release_has_derived_for_a_small_volume() {
+    let derived = Derived { quota: None, snapshot_count: Some(170) };
+    let mut s =
+        running(sized(512 * MIB), &Blueprint { snapshot_count: Some(170), ..sized(512 * MIB) }, derived);
+    let good = LastGood::of(target(&s), 3);
+    edit(&mut s, |b| (b.pod, b.max_request) = ("large requests".into(), 10 * MIB));
+    s.cluster.recorded.target.as_mut().unwrap().blueprint.snapshot_count = Some(170);
+    let rollback = Rollback {
+        generation: s.cluster.generation,
+        revision: None,
+        keeps_metadata: false,
+        restart: None,
+        member: "m1".into(),
+        why: "it crashes".into(),
+    };
+    s.cluster.recorded.last_good = Some(Box::new(LastGood { rollback: Some(rollback), ..good }));
+    assert_eq!((settle(&mut s), target(&s).snapshot_count), (0, Some(170)));
 }
 
 #[test]

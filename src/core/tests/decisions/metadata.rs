@@ -108,6 +108,21 @@ fn metadata_is_not_blamed_for_an_absent_node_or_a_crash_and_stays_when_other_set
 }
 
 #[test]
+fn a_pause_for_another_fault_lasts_until_a_member_has_tried_the_old_metadata() {
+    let mut s = labelled(3);
+    crash_loop(&mut s, 0);
+    pass(&mut s, 100);
+    evict(&mut s, 1, injected());
+    await_sidecar(&mut s, 1);
+    pass(&mut s, 30);
+    for _ in 0..3 {
+        record(&mut s);
+        assert!(s.rollback().is_some());
+    }
+    assert_eq!(target(&s).metadata, "");
+}
+
+#[test]
 fn a_joiner_that_fails_with_metadata_goes_back() {
     let mut s = labelled(3);
     s.cluster.replicas = 5;

@@ -177,7 +177,7 @@ fn a_crash_during_a_pause_counts_against_the_next_retry() {
     let crashed =
         |s: &ClusterSituation| s.cluster.recorded.last_good.as_ref().unwrap().retry.unwrap().crashed;
     assert_eq!(crashed(&s), Some(false));
-    s.members[1].starts.crashed = Some(s.now);
+    stop(&mut s, 1, Some(PodFailure::OutOfMemory));
     record(&mut s);
     assert_eq!(crashed(&s), Some(true));
 }

@@ -151,8 +151,11 @@ fn a_healthy_member_keeps_the_spec_also_while_it_is_evicted_and_the_rollout_ends
     let mut evicted = s.clone();
     stop(&mut evicted, 1, Some(PodFailure::Unschedulable("no node".into())));
     assert_eq!((settle(&mut evicted), s.members[1].member.blueprint.pod.as_str()), (0, "bad"));
-    pass(&mut s, 600);
-    assert_eq!(settle(&mut s), 0, "a retry so soon after the crash could cost the quorum");
+    pass(&mut s, 60);
+    assert_eq!(settle(&mut s), 0, "no member has run with the spec for ten minutes");
+    s.members[2].serving_since = Some(s.now);
+    pass(&mut s, 540);
+    assert_eq!(settle(&mut s), 0, "the member that has crashed has not served for ten minutes");
     pass(&mut s, 60);
     assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (2, None));
 }

@@ -37,7 +37,7 @@ fn in_pod(m: MemberFacts, change: impl FnOnce(&mut PodView)) -> MemberFacts {
 /// It has the edited spec, and its restart is not over.
 fn restarted(mut m: MemberFacts) -> MemberFacts {
     m.member.blueprint = edited();
-    m.member.generation = 2;
+    (m.member.generation, m.last_up) = (2, None);
     let pod_uid = Some(format!("old-{}", m.member.name).into());
     m.member.permit = Some(Permit { reason: Reason::SpecChanged, pod_uid, generation: 2 });
     if let Presence::Present(pod) = &mut m.pod {

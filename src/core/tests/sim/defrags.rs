@@ -233,6 +233,11 @@ impl World {
         self.defrags.as_ref().map_or(0, |defrags| defrags.runs.len())
     }
 
+    /// Whether a Defragment call is still on its way.
+    pub(crate) fn awaits_defrag(&self) -> bool {
+        self.defrags.iter().flat_map(|defrags| &defrags.runs).any(|run| !run.begun)
+    }
+
     pub(crate) fn has_alarm(&self) -> bool {
         self.main_instance().is_some_and(|n| self.etcd.instances[n].nospace)
     }

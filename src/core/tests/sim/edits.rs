@@ -261,9 +261,11 @@ impl World {
             && self.load.as_ref().is_some_and(|load| load.links.dropped.is_none())
             && self.operator.as_ref().is_some_and(|op| !op.is_acting())
             && self.late_writes.is_empty()
+            && !self.awaits_defrag()
     }
 
-    /// A node drain evicts a Pod if the PDB allows that. No PDB can know of a member that is about to be killed.
+    /// A node drain evicts a Pod if the PDB allows that. No PDB can know of a member that is about to be killed, or of a
+    /// defragmentation whose call has failed and arrives after all.
     fn drain(&mut self) {
         let m = self.some_voter();
         let dies = self.server.pods.iter().any(|p| self.flaw_of(p.m) == Some(Flaw::TooLittleMemory));
@@ -280,7 +282,7 @@ impl World {
             .pods
             .iter()
             .any(|p| p.view.ready && !self.etcd.processes.iter().any(|q| q.m == p.m && !q.apart));
-        if is_allowed && !dies && !stale && !granted && !self.server.memory {
+        if is_allowed && !dies && !stale && !granted && !self.awaits_defrag() && !self.server.memory {
             self.log(|| format!("drain: evicts the Pod of m{m}"));
             self.coverage.hit("edit", "a drain");
             self.server.edit_pod(m, |p| p.view.deleting = true);

@@ -70,7 +70,7 @@ pub(crate) fn join(s: &MemberSituation) -> Option<MemberDecision> {
 /// sync, 60 to 90 s later, or until the Pod changes again.
 pub(crate) fn remind_kubelet(s: &MemberSituation) -> Option<MemberDecision> {
     let pod = s.facts.pod.present().filter(|pod| pod.instruction != Some(JoinInstruction::Wait))?;
-    let count = pod.reminders?.saturating_add(1);
+    let count = pod.reminders.filter(|_| s.facts.probe.status().is_none())?.saturating_add(1);
     let due = s.facts.no_progress_since? + FIRST_REMINDER.saturating_mul(2_u32.saturating_pow(count) - 1);
     Some(if s.now < due {
         MemberDecision::Wait { reason: Reason::MemberNotStarted, again: due.since(s.now) }

@@ -8,7 +8,7 @@ use crate::{
     health::{awaits_growth, is_on_probation, is_young, unready_sidecar},
     reason::Reason,
     running::{awaits_restarted, has_come_back, is_out, predates_spec, runs_elsewhere},
-    situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
+    situation::{ClusterSituation, MemberFacts, MemberSituation, RestartMethod},
     state::MemberState::BackOff,
     topics::resources::{dry_run, pdb},
 };
@@ -26,7 +26,10 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.
     let is_second =
         !cures && s.voters().any(|other| other.member.name != m.member.name && s.is_restarting(other));
-    let waits = (edited || is_second) && stays_due && predates_spec(m, pod) && m.probe.serves();
+    // Once the new member has stalled, the policy decides again whether the restart is worth a stop of writes.
+    let grows_first = !cures && awaits_growth(s, true);
+    let waits =
+        (edited || is_second || grows_first) && stays_due && predates_spec(m, pod) && m.probe.serves();
     let is_reverted = edited && permit.changes_spec() && pod.matches_spec;
     if (waits || is_reverted) && !pod.deleting {
         return RestartMethod::Withdraw;
@@ -36,9 +39,8 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
         return RestartMethod::Later;
     }
     // A Pod that has served will probably serve again. The quorum may need it, and the next Pod may not start.
-    let served = m.last_up.as_ref().is_some_and(|up: &LastUp| up.served && up.pod_uid == pod.uid);
     let is_needed =
-        || served && s.is_voter(m) && !s.has_quorum() && m.state < BackOff && !runs_elsewhere(s, m);
+        || m.has_served() && s.is_voter(m) && !s.has_quorum() && m.state < BackOff && !runs_elsewhere(s, m);
     if is_out(m) && !is_needed() {
         return RestartMethod::Unguarded;
     }
@@ -58,7 +60,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
         other.member.uid != m.member.uid
             && (is_young(s, other, s.cluster.min_ready) || is_on_probation(s, other))
     };
-    let is_early = awaits_growth(s, m.member.restart.is_some()) || s.voters().any(is_unproved);
+    let is_early = grows_first || s.voters().any(is_unproved);
     if m.probe.serves() && (could_not_start || another_goes || (is_early && !cures)) {
         RestartMethod::Later
     } else if pdb::allows_no_restart(s, voters) || unready_sidecar(m).is_some() {

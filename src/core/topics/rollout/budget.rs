@@ -5,6 +5,8 @@
 //! from its volumes. An existing cluster without them is not restarted: it gets the count with its next rollout, and each new
 //! Pod gets a quota from `pod_budget`.
 
+use std::borrow::Cow;
+
 use super::log_padding;
 use crate::{
     condition::ReasonMessage,
@@ -132,22 +134,28 @@ pub(crate) fn apply(s: &ClusterSituation, derived: Derived, next: &mut Blueprint
     let (quota, held) = quota(s, asked_quota(s, derived.quota));
     next.quota = quota;
     // The count must suit the Pods that are created now.
-    let pods = s.rollback().map(|_| s.cluster.recorded.unless_paused(next));
-    let fits = snapshot_count_for(pods.as_deref().unwrap_or(next)).max(count_at_rest(s, next));
+    let pods = of_new_pods(s, next);
+    let fits = snapshot_count_for(&pods).max(count_at_rest(s, &pods));
     let fitted = || derived.snapshot_count.map(|most| fits.map_or(most, |fits| fits.min(most)));
     next.snapshot_count = s.cluster.blueprint.snapshot_count.or_else(fitted);
     held.or(hold_snapshot_count(s, next))
 }
 
+/// `blueprint`, or during a pause what is left of it.
+fn of_new_pods<'a>(s: &'a ClusterSituation, blueprint: &'a Blueprint) -> Cow<'a, Blueprint> {
+    s.rollback().map_or(Cow::Borrowed(blueprint), |_| s.cluster.recorded.unless_paused(blueprint))
+}
+
 /// The count that members on small volumes have, while nothing else restarts them. Earlier releases derived a higher one.
 fn count_at_rest(s: &ClusterSituation, next: &Blueprint) -> Option<u64> {
     let inputs = |b: &Blueprint| (b.size, b.quota, b.wal, b.max_request, b.version);
-    let target = s.target().filter(|target| inputs(target) == inputs(next) && target.pod == next.pod)?;
+    let target =
+        Some(of_new_pods(s, s.target()?)).filter(|has| inputs(has) == inputs(next) && has.pod == next.pod)?;
     let size = next.size.filter(|size| *size < disk::ROOMY_VOLUME)?;
     // A count above theirs was only held back until all voters serve.
     let theirs =
         disk::snapshot_count_for(size, next.quota, next.wal.unwrap_or(disk::DEFAULT_WAL), next.max_request);
-    target.snapshot_count.map(|count| count.min(theirs))
+    target.snapshot_count.filter(|count| *count <= theirs)
 }
 
 /// The highest quota that a member has or runs with.

@@ -263,7 +263,7 @@ fn canary(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
 
 /// Whether the member has been restarted and has not served since. It will not recover with the spec that it has.
 fn is_mid_restart(m: &MemberFacts) -> bool {
-    m.member.permit.is_some() && !m.awaits_restart()
+    m.member.permit.is_some() && !m.awaits_restart() && !m.has_served()
 }
 
 /// Whether etcd runs on another member with what this one would get.

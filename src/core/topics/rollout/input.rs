@@ -67,8 +67,6 @@ impl<'a> Input<'a> {
             has_spare: s.has_spare_voter(),
             may_restart: !s.is_outside_window() && !is_only_metadata,
             backoff_is_over: retry.is_some_and(|retry| retry.after <= s.now) || is_requested,
-            // An earlier release has not recorded whether it has.
-            has_crashed: retry.is_some_and(|retry| retry.crashed != Some(false)),
             has_broken_link: !s.cluster.recorded.broken_links.is_empty(),
         })
     }
@@ -97,7 +95,9 @@ fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> Phase {
         Some(_) if s.rollback().is_none() || rollback::is_the_spec(s, good) => Phase::Superseded,
         Some(rollback) => Phase::Paused(Pause {
             by: members.position(|m| m.member.name == rollback.member && m.member.stays()),
-            lacks_node: s.nodes.none_for_target,
+            // An earlier release has recorded no `crashed`.
+            is_worth_a_stop: good.retry.is_some_and(|retry| retry.crashed == Some(false))
+                && !s.nodes.none_for_target,
             has_other_metadata: metadata::can_swap(s),
             clears_metadata: metadata::is_blamed(s) && metadata::is_cleared(s, good),
             restores: s.staged.is_some()
@@ -121,6 +121,8 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
     let full = !is_out_of_service(s, m) && may_end_nospace(s, m);
     let urgency = match state {
         State::Permitted { .. } | State::Refused | State::CameBack => Urgency::Permitted,
+        // It has kept its Pod, which may have the revision that it gets now. A new permit would replace that Pod.
+        _ if m.awaits_restart() && m.keeps_its_pod() => Urgency::Permitted,
         State::Down(_) | State::Failed(_) | State::Lost => Urgency::Down,
         _ if full => Urgency::NoSpace,
         State::Healthy | State::Starting | State::Impaired(_) | State::Unknown => Urgency::Routine,
@@ -220,9 +222,9 @@ fn counts_as_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
     m.has_failed() && counts
 }
 
-/// A member that was down before its restart counts until it stalls. New settings must last, for a minute at most.
+/// A member that was down before its restart counts until its Pod shows trouble. New settings must last, for a minute at most.
 fn is_restarted(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let is_expected = m.state < MemberState::Stalled || m.member.worked_before_restart();
+    let is_expected = m.state < MemberState::BackOff || m.member.worked_before_restart();
     (m.member.permit.is_some() && is_expected && m.state != MemberState::Lost)
         || (health::is_on_trial(s) && health::is_young(s, m, s.cluster.min_ready.min(STUCK)))
 }

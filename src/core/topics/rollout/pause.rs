@@ -8,11 +8,13 @@ use super::{
     policy::{Decision, Step},
 };
 use crate::{
+    health,
     record::{LastGood, Retry, Rollback},
     running::stalled_for,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
     state::MemberState,
+    time::Time,
 };
 
 /// The first and the longest interval between a failure and the next attempt.
@@ -82,9 +84,11 @@ fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retr
     let retry = before.filter(|retry| s.now < retry.after).unwrap_or(Retry {
         generation: s.cluster.generation,
         attempts: before.map_or(0, |retry| retry.attempts.saturating_add(1)),
-        after: end.in_whole_seconds(),
+        after: Time(end.0 / 1_000 * 1_000),
         crashed: None,
     });
-    let crashed = m.crashes() || before.is_some_and(|retry| retry.crashed == Some(true));
+    let crashed = m.crashes()
+        || s.voters().any(|voter| health::has_target(s, voter) && health::has_crashed(s, voter))
+        || before.is_some_and(|retry| retry.crashed == Some(true));
     Retry { crashed: Some(crashed), ..retry }
 }

@@ -173,7 +173,7 @@ pub(crate) fn held(s: &ClusterSituation) -> Option<String> {
         }
         policy::Wait::KeepsItsTurn => "it may yet serve with its current spec".into(),
         policy::Wait::Needed => "its restart would stop writes".into(),
-        policy::Wait::Backoff => "the next retry is not due".into(),
+        policy::Wait::Backoff => "its restart would stop writes, and the next retry is not due".into(),
     };
     Some(format!("the update of member {} waits. Cause: {cause}", first.update.member.member.name))
 }

@@ -102,8 +102,8 @@ pub(super) enum Phase {
 pub(super) struct Pause {
     /// The member that has failed, unless it is leaving or gone.
     pub by: Option<usize>,
-    /// Whether no node matches the target.
-    pub lacks_node: bool,
+    /// Whether a retry is worth a stop of writes: etcd has not crashed with the target, and a node matches it.
+    pub is_worth_a_stop: bool,
     /// Whether the last good revision has yet to be tried with the other labels and annotations, the old or the new ones.
     pub has_other_metadata: bool,
     /// Whether the new labels and annotations were blamed, and a Pod that has them works.
@@ -137,8 +137,6 @@ pub(super) struct Rollout<'a> {
     pub may_restart: bool,
     /// Whether the backoff after the last failure has passed, or a user has asked for the retry that is under way.
     pub backoff_is_over: bool,
-    /// Whether etcd has crashed with the target in an earlier attempt.
-    pub has_crashed: bool,
     pub has_broken_link: bool,
 }
 
@@ -178,7 +176,7 @@ pub(super) enum Wait {
     KeepsItsTurn,
     /// The quorum needs the member.
     Needed,
-    /// The backoff after the last failure is not over.
+    /// Likewise, until the backoff is over.
     Backoff,
 }
 
@@ -261,7 +259,9 @@ impl Rollout<'_> {
         let pause = self.pause().filter(|pause| !pause.restores)?;
         let is_due = match self.service {
             Service::NoQuorum | Service::Unreachable => self.last_good_fails_too(),
-            Service::ReadsOnly if self.members.iter().any(|m| m.full) => self.is_at_rest(),
+            Service::ReadsOnly if self.members.iter().any(|m| m.full && m.revision != Target) => {
+                self.is_at_rest()
+            }
             _ => self.backoff_is_over && (self.last_good_fails_too() || self.can_spare_a_voter(pause)),
         };
         let is_going_back = |m: &Member| matches!(m.state, Failed(_) | Refused) && m.revision != LastGood;
@@ -280,9 +280,9 @@ impl Rollout<'_> {
             .all(|m| m.has_failed() || (matches!(m.state, Healthy | Down(_) | Lost) && !m.restarted))
     }
 
-    /// With one or two voters, a retry stops writes. It happens anyway if the target may work by now, and no member is joining.
+    /// With one or two voters, a retry stops writes. It happens anyway if it is worth that, and no member is joining.
     fn can_spare_a_voter(&self, pause: Pause) -> bool {
-        let is_worth_it = !self.has_crashed && !pause.lacks_node && !self.members.iter().any(|m| m.joining);
+        let is_worth_it = pause.is_worth_a_stop && !self.members.iter().any(|m| m.joining);
         self.may_restart && (self.has_spare || is_worth_it) && self.voters().all(|(_, m)| m.state == Healthy)
     }
 
@@ -365,12 +365,10 @@ impl Rollout<'_> {
             .or(is_needed.then_some(Wait::Needed))
     }
 
-    /// An outage ends a pause early. A working member still awaits the backoff after a crash, or if its retry would stop writes
-    /// although the last good revision serves after all.
+    /// An outage ends a pause early. If the last good revision serves after all, a retry that stops writes waits.
     fn await_backoff(&self, m: &Member) -> Option<Wait> {
-        let is_early = self.phase == Retry && !self.backoff_is_over && m.revision != Target;
-        let stops_writes = !self.has_spare && self.members.iter().all(|m| m.revision == LastGood);
-        (is_early && (self.has_crashed || stops_writes)).then_some(Wait::Backoff)
+        let is_early = self.phase == Retry && !self.backoff_is_over && !self.has_spare && !m.stale;
+        (is_early && self.members.iter().all(|m| m.revision == LastGood)).then_some(Wait::Backoff)
     }
 
     /// A member that may be serving restarts only while all other voters are healthy, and no joiner has crashed with the target.

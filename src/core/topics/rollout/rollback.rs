@@ -14,12 +14,10 @@ use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    facts::crash_loop::RESET_AFTER,
-    health::{self, Direction, fallback, is_on_trial},
+    health::{self, Direction, Unhealthy, fallback, is_on_trial},
     lost::lost_volume,
     reason::Reason,
-    record::{LastGood, Retry, Rollback},
-    running::STUCK,
+    record::{LastGood, Rollback},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     version::EtcdVersion,
@@ -38,7 +36,11 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     good.broken_links = health::broken_anyway(s, &good);
-    good.retry = good.retry.map(|retry| note_crashes(s, retry));
+    // Members keep the target during a pause, and may crash with it later than the one that has failed.
+    let crashes = |m: &MemberFacts| m.crashes() && health::has_target(s, m) && health::has_new_settings(s, m);
+    if let Some(retry) = good.retry.as_mut().filter(|_| s.voters().any(crashes)) {
+        retry.crashed = Some(true);
+    }
     // The backoff belongs to one revision.
     let is_edited = good.retry.is_some_and(|retry| retry.generation != s.cluster.generation);
     // New labels and annotations are no cure for a crash.
@@ -71,25 +73,9 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
 /// Whether the last good revision has become the spec, as when only the minor has changed and must stay.
 pub(super) fn is_the_spec(s: &ClusterSituation, good: &LastGood) -> bool {
     let (good, spec) = (&good.blueprint, &s.cluster.blueprint);
-    let has_same_metadata = good.metadata == spec.metadata || !metadata::is_blamed(s);
-    (&good.pod, good.version) == (&spec.pod, spec.version)
-        && has_same_metadata
-        && s.cluster.recorded.tls_pass.is_none()
-}
-
-/// The backoff with etcd's last crash with the target. While other members have the target, a retry could cost the quorum, so it
-/// awaits the end of the probation.
-fn note_crashes(s: &ClusterSituation, retry: Retry) -> Retry {
-    let tries = || s.members.iter().filter(|m| health::has_target(s, m) && health::has_new_settings(s, m));
-    let crash = |m: &MemberFacts| match m.crashes() && s.is_voter(m) {
-        true => Some(s.now),
-        false => m.starts.crashed.filter(|_| health::has_crashed(s, m)),
-    };
-    let Some(end) = tries().filter_map(crash).max().map(|at| at + RESET_AFTER) else { return retry };
-    // With the margin, a crash loop costs one write a minute.
-    let after =
-        if tries().count() > 1 && retry.after < end { (end + STUCK).in_whole_seconds() } else { retry.after };
-    Retry { after, crashed: Some(true), ..retry }
+    // An earlier release has recorded the last good revision as the target of each pause.
+    (&good.pod, &good.metadata) == (&spec.pod, &spec.metadata)
+        && s.target().is_some_and(|target| !differ(target, good) && is_spec(s, target))
 }
 
 fn is_spec(s: &ClusterSituation, target: &Blueprint) -> bool {
@@ -115,8 +101,10 @@ fn before_edit<'a>(s: &'a ClusterSituation, next: &Blueprint, drift: Option<Drif
 }
 
 /// Why the rollout is not finished although every member has the target.
-pub(crate) fn unproved(s: &ClusterSituation) -> Option<health::Unhealthy<'_>> {
-    s.voters().filter(|_| is_on_trial(s)).find_map(|m| health::unhealthy(s, m))
+pub(crate) fn unproved(s: &ClusterSituation) -> Option<Unhealthy<'_>> {
+    let crashed =
+        || s.staying().find(|m| health::has_crashed(s, m)).map(|m| Unhealthy::Crashed(&m.member.name));
+    is_on_trial(s).then(|| s.voters().find_map(|m| health::unhealthy(s, m)).or_else(crashed))?
 }
 
 /// The voters that have new settings, and have yet to be healthy with them. No further member becomes a voter meanwhile, unless it
