@@ -43,7 +43,8 @@ impl StartsWatch {
         let last = self.pod.take();
         let quiet_for =
             last.as_ref().and_then(|last| last.quiet_since).map_or(Duration::ZERO, |at| now.since(at));
-        let is_outdated = last.as_ref().is_some_and(|last| last.made_from < member.pod_generation);
+        let edited = member.pod_generation.max(member.metadata_generation);
+        let is_outdated = last.as_ref().is_some_and(|last| last.made_from < edited);
         let same = last.filter(|last| pod.is_some_and(|pod| pod.uid == last.uid));
         // etcd with too little memory serves for a moment.
         if self.serving_since.is_some_and(|since| now.since(since) >= STUCK) {

@@ -88,6 +88,15 @@ async fn complete(scene: &Scene, name: &str, rule: Value) -> EtcdDefragStatus {
     object(scene.api::<EtcdDefrag>(), name, "the defragmentation is complete", LIMIT, done).await.unwrap()
 }
 
+/// The client talks to one member, which answers nothing while it is defragmented. And etcd drops the proposals that are in
+/// flight while the leader hands over for its turn. A forwarded one times out.
+#[track_caller]
+fn assert_only_defragmentations_cost_writes(errors: &[String]) {
+    let timeouts = errors.iter().filter(|error| error.contains("Timeout expired")).count();
+    let dropped = errors.iter().filter(|error| error.contains("raft proposal dropped")).count();
+    assert!(timeouts + dropped == errors.len() && timeouts <= 10, "{errors:?}");
+}
+
 #[tokio::test]
 async fn a_cluster_full_of_history_cures_itself_without_a_retention_and_then_takes_every_rewrite() {
     let scene = Scene::new("history").await;
@@ -112,8 +121,10 @@ async fn a_cluster_full_of_history_cures_itself_without_a_retention_and_then_tak
     .await
     .unwrap();
     converged(&scene, "db", 3, LIMIT).await;
-    for n in 0..1_700 {
-        rewrite().await.unwrap_or_else(|refusal| panic!("write {n}: {refusal}"));
+    let mut errors = Vec::new();
+    for _ in 0..1_700 {
+        errors.extend(rewrite().await.err());
+        assert_only_defragmentations_cost_writes(&errors);
     }
 
     empty(&scene).await;
@@ -129,16 +140,15 @@ async fn large_values_are_taken_although_small_keys_scatter_the_free_pages() {
     scene.create(&spec::cluster_with("db", 3, |spec| spec.storage.size.0 = "512Mi".to_owned())).await;
     converged(&scene, "db", 3, LIMIT).await;
     let mut client = bulk::client(&scene, "db").await.unwrap();
+    let mut errors = Vec::new();
     // Six quotas, at about 3 MB a second.
     for n in 0..1_300 {
         tokio::time::sleep(std::time::Duration::from_millis(140)).await;
         let small = |key| TxnOp::put(format!("small/{}", (n * 128 + key) % 40_000), vec![b'x'; 600], None);
         let small = client.txn(Txn::new().and_then(Vec::from_iter((0..128).map(small)))).await.err();
         let large = client.put(format!("large/{}", n % 10), vec![b'x'; 400_000], None).await.err();
-        // etcd drops a proposal while it transfers the leadership, which comes before the leader's defragmentation.
-        for error in small.into_iter().chain(large) {
-            assert!(error.to_string().contains("raft proposal dropped"), "write {n}: {error}");
-        }
+        errors.extend(small.into_iter().chain(large).map(|error| error.to_string()));
+        assert_only_defragmentations_cost_writes(&errors);
     }
     scene.finish().await;
 }

@@ -614,7 +614,7 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
 /// The schedules that have found a fault of a rollout, and that no short script reaches.
 mod slow {
     use super::*;
-    use crate::sim::outages::OUTAGES;
+    use crate::sim::{outages::OUTAGES, slow::SLOW};
 
     #[test]
     fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
@@ -622,7 +622,8 @@ mod slow {
             .map(|offset| OUTAGES.start + offset);
         let edits =
             [1_940, 2_056, 2_963, 4_982, 8_122, 9_937, 11_957, 12_001].map(|offset| EDITS.start + offset);
-        for seed in outages.into_iter().chain(edits) {
+        let slow = [16_463, 16_706, 17_759].map(|offset| SLOW.start + offset);
+        for seed in outages.into_iter().chain(edits).chain(slow) {
             if let Some(message) = schedule::run(seed, None).violation {
                 run::fail(seed, &message);
             }

@@ -231,9 +231,10 @@ impl Rollout<'_> {
             return true;
         }
         // A member that was down before its update is excused in two cases. Under NOSPACE, the others can end the alarm without it.
-        // Without a quorum, running members may reject each other because their revisions differ.
-        let may_reject =
-            |other: &Member| self.service == Service::NoQuorum && m.has_started() && other.has_started();
+        // Without a quorum, running voters may reject each other because their revisions differ.
+        let may_reject = |other: &Member| {
+            self.service == Service::NoQuorum && m.has_started() && other.has_started() && !other.joining
+        };
         !m.restarted && outdated.any(|other| other.full || may_reject(other))
     }
 
