@@ -109,7 +109,10 @@ impl ClusterMemory {
     fn build_situation(&mut self, observed: &ObservedCluster, now: Time) -> Option<ClusterSituation> {
         let cluster = observed.cluster.present()?.clone();
         self.members.retain(|uid, _| observed.members.iter().any(|m| m.member.uid == *uid));
-        self.timers.retain(|uid, _| observed.members.iter().any(|m| m.member.uid == *uid));
+        let is_gone = |uid: &Uid| observed.members.iter().all(|m| m.member.uid != *uid);
+        for (_, gone) in Vec::from_iter(self.timers.extract_if(.., |uid, _| is_gone(uid))) {
+            self.timers.values_mut().for_each(|timers| timers.starts.inherit(&gone.starts));
+        }
         let mut members: Vec<MemberFacts> =
             observed.members.iter().map(|m| self.facts(observed, m, now)).collect();
         let name = cluster.recorded.in_place.as_ref().and_then(|r| r.staged());

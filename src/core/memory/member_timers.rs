@@ -31,7 +31,7 @@ pub(super) struct MemberTimers {
     crash_loop: Option<CrashLoop>,
     /// The member's furthest progress in its Pod without serving, and when it got there.
     progress: Option<(Uid, Progress, Time)>,
-    starts: StartsWatch,
+    pub(super) starts: StartsWatch,
     /// Whether the member was receiving a raft snapshot when its facts were last built.
     received: bool,
     /// Since when a refusal has kept the member without a Pod.

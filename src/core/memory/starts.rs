@@ -30,6 +30,14 @@ struct WatchedPod {
 }
 
 impl StartsWatch {
+    /// Takes over the crash of a member that is gone. It counts if this member has the same settings.
+    pub(super) fn inherit(&mut self, gone: &Self) {
+        if self.seen.crashed < gone.seen.crashed {
+            self.seen.crashed = gone.seen.crashed;
+            self.crashed_with.clone_from(&gone.crashed_with);
+        }
+    }
+
     /// `stalled_since` is the time of the Pod's last progress.
     pub(super) fn observe(
         &mut self,
@@ -64,9 +72,9 @@ impl StartsWatch {
             self.seen.crashed = None;
         }
         let Some(pod) = pod else { return };
-        // A new member exits until its peers know it. A crash before this process began counts as one that has just happened.
+        // A new member exits until its peers know it, and a leaving one once it is removed. A crash before this process began counts as one that has just happened.
         let has_crashed = pod.restarts > same.as_ref().map_or(0, |last| last.restarts);
-        let counts = member.had_data() || pod.trouble == Some(PodFailure::OutOfMemory);
+        let counts = (member.had_data() && member.stays()) || pod.trouble == Some(PodFailure::OutOfMemory);
         if has_crashed && counts && (pod.made_from >= member.pod_generation || pod.matches_spec) {
             self.seen.crashed = Some(now);
             self.crashed_with = Some(Box::new(member.blueprint.clone()));

@@ -177,6 +177,9 @@ fn a_crash_during_a_pause_counts_against_the_next_retry() {
     let crashed =
         |s: &ClusterSituation| s.cluster.recorded.last_good.as_ref().unwrap().retry.unwrap().crashed;
     assert_eq!(crashed(&s), Some(false));
+    stop(&mut s, 1, Some(PodFailure::CrashLooping("etcd exited with code 255".into())));
+    record(&mut s);
+    assert_eq!(crashed(&s), Some(false), "its node may have rebooted");
     stop(&mut s, 1, Some(PodFailure::OutOfMemory));
     record(&mut s);
     assert_eq!(crashed(&s), Some(true));

@@ -229,11 +229,13 @@ impl World {
         self.mend();
         self.open_window();
         (self.load().no_room, self.load().has_no_nodes) = (None, false);
-        let (spec, good) = (self.spec(), self.last_good().cloned());
+        let spec = self.spec();
         let works =
             |w: &World, revision: &Blueprint| w.flaw(revision).is_none() && w.refusal(0, revision).is_none();
         let is_good = works(self, &spec) && !(spec.pod == CROWDS && self.is_crowded());
-        if !is_good && !good.is_some_and(|good| works(self, &good)) {
+        // A spec may prove itself before its fault shows. Then no revision is left to go back to.
+        let is_hopeless = |w: &World| !is_good && !w.last_good().is_some_and(|good| works(w, good));
+        if is_hopeless(self) {
             return self.coverage.hit("outages", "no revision works");
         }
         let mut since = self.now;
@@ -245,6 +247,9 @@ impl World {
             return self
                 .coverage
                 .hit("outages", if is_good { "the spec arrives" } else { "all serve again" });
+        }
+        if is_hopeless(self) {
+            return self.coverage.hit("outages", "no revision works");
         }
         let now = self.now;
         let status = self.operator.as_mut().and_then(|op| op.status(now));

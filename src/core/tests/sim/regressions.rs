@@ -622,7 +622,7 @@ mod slow {
             .map(|offset| OUTAGES.start + offset);
         let edits =
             [1_940, 2_056, 2_963, 4_982, 8_122, 9_937, 11_957, 12_001].map(|offset| EDITS.start + offset);
-        let slow = [16_463, 16_706, 17_759].map(|offset| SLOW.start + offset);
+        let slow = [8_159, 15_407, 16_463, 16_706, 17_759, 18_183, 18_859].map(|offset| SLOW.start + offset);
         for seed in outages.into_iter().chain(edits).chain(slow) {
             if let Some(message) = schedule::run(seed, None).violation {
                 run::fail(seed, &message);

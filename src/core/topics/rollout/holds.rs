@@ -179,14 +179,13 @@ fn downgrade_not_enabled(s: &ClusterSituation, update: &Update<'_>) -> Option<Ho
     (!update.only_restarts() && downgrade::holds(s, update.member)).then_some(Hold::DowngradeNotEnabled)
 }
 
-/// Padding needs all members to serve. If a member has the target already, or has run its minor, a previous operator process has padded the log.
+/// Padding needs all members to serve. If a member has the target's count or has run its minor, the log was padded for that change.
 fn log_not_padded(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
     let target = s.target().filter(|_| s.padding > 0 && !update.only_restarts())?;
-    let needs = |m: &MemberFacts| match upgrade::has_run(s, target.version) {
-        true => log_padding::count_falls(&m.member.blueprint, target),
-        false => log_padding::is_needed(m, target),
-    };
-    s.members.iter().all(needs).then_some(Hold::LogNotPadded)
+    let for_count = s.members.iter().all(|m| log_padding::count_falls(&m.member.blueprint, target));
+    let for_minor =
+        !upgrade::has_run(s, target.version) && s.members.iter().all(|m| log_padding::minor_rises(m, target));
+    (for_count || for_minor).then_some(Hold::LogNotPadded)
 }
 
 fn corrupt(s: &ClusterSituation, _: &Update<'_>) -> Option<Hold> {

@@ -73,10 +73,9 @@ pub(super) fn count_falls(has: &Blueprint, wants: &Blueprint) -> bool {
     has.snapshot_count != wants.snapshot_count && snapshot_count(wants) < snapshot_count(has)
 }
 
-/// Whether the member needs a padded log to start with `wants`.
-pub(super) fn is_needed(m: &MemberFacts, wants: &Blueprint) -> bool {
-    let has = &m.member.blueprint;
-    is_older_minor(has.version.max(m.member.recorded.version), wants.version) || count_falls(has, wants)
+/// Whether `wants` has a newer minor than the member has or has run.
+pub(super) fn minor_rises(m: &MemberFacts, wants: &Blueprint) -> bool {
+    is_older_minor(m.member.blueprint.version.max(m.member.recorded.version), wants.version)
 }
 
 /// Whether the log can be padded: every member is a voter that serves. None while that is unknown. An evacuation waits for the

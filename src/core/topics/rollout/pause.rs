@@ -87,7 +87,8 @@ fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retr
         after: Time(end.0 / 1_000 * 1_000),
         crashed: None,
     });
-    let crashed = m.crashes()
+    // A Pod that was kept has another revision.
+    let crashed = (m.crashes() && !m.awaits_restart())
         || s.voters().any(|voter| health::has_target(s, voter) && health::has_crashed(s, voter))
         || before.is_some_and(|retry| retry.crashed == Some(true));
     Retry { crashed: Some(crashed), ..retry }

@@ -18,9 +18,11 @@ use crate::{
     lost::lost_volume,
     reason::Reason,
     record::{LastGood, Rollback},
+    running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     version::EtcdVersion,
+    view::PodFailure,
 };
 
 /// What the next status records beside the target `next` and the mode `drift`.
@@ -36,8 +38,14 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     good.broken_links = health::broken_anyway(s, &good);
-    // Members keep the target during a pause, and may crash with it later than the one that has failed.
-    let crashes = |m: &MemberFacts| m.crashes() && health::has_target(s, m) && health::has_new_settings(s, m);
+    // Members keep the target during a pause, and may crash with it later. A single exit may be that of a node's reboot.
+    let crashes = |m: &MemberFacts| {
+        let is_its_fault = m.trouble() == Some(&PodFailure::OutOfMemory) || (m.crashes() && m.has_failed());
+        // During a pause the target has the last good version.
+        let has_edit =
+            is_up_to_date(m) && m.member.blueprint.pod == target.pod && health::has_new_settings(s, m);
+        is_its_fault && has_edit
+    };
     if let Some(retry) = good.retry.as_mut().filter(|_| s.voters().any(crashes)) {
         retry.crashed = Some(true);
     }
