@@ -2529,7 +2529,7 @@ spec:
                         type: integer
                       crashed:
                         description: |-
-                          Whether etcd has crashed with the spec. If so, a retry reaches a second member only after ten minutes without a crash. One or
+                          Whether etcd has crashed with the spec. If so, a retry waits ten minutes after each member. One or
                           two voters are restarted for a retry only if this is false.
                         type: boolean
                       generation:

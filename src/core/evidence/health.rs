@@ -213,8 +213,8 @@ pub(crate) fn has_crashed(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 /// Whether a crash has shown that the member's new settings may fail late, as a memory limit does under load. They prove nothing
-/// until etcd has run with them for as long as it takes a crash loop to end. In a retry every voter must have
-/// served for that long, because the one that has crashed may have gone back.
+/// until etcd has run with them for as long as it takes a crash loop to end. In a retry every voter must have served for that long,
+/// because the one that has crashed may have gone back.
 pub(crate) fn is_on_probation(s: &ClusterSituation, m: &MemberFacts) -> bool {
     if s.cluster.recorded.pause().is_some() {
         return has_crashed(s, m);

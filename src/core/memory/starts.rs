@@ -72,7 +72,8 @@ impl StartsWatch {
             self.seen.crashed = None;
         }
         let Some(pod) = pod else { return };
-        // A new member exits until its peers know it, and a leaving one once it is removed. A crash before this process began counts as one that has just happened.
+        // A new member exits until its peers know it, and a leaving one once it is removed. A crash before this process began
+        // counts as one that has just happened.
         let has_crashed = pod.restarts > same.as_ref().map_or(0, |last| last.restarts);
         let counts = (member.had_data() && member.stays()) || pod.trouble == Some(PodFailure::OutOfMemory);
         if has_crashed && counts && (pod.made_from >= member.pod_generation || pod.matches_spec) {

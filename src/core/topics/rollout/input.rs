@@ -121,8 +121,8 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
     let full = !is_out_of_service(s, m) && may_end_nospace(s, m);
     let urgency = match state {
         State::Permitted { .. } | State::Refused | State::CameBack => Urgency::Permitted,
-        // It has kept its Pod, which may have the revision that it gets now. A new permit would replace that Pod.
-        _ if m.awaits_restart() && m.keeps_its_pod() => Urgency::Permitted,
+        // It has kept its Pod, which may have the revision that it gets now. A new Pod would only end the kubelet's backoff.
+        _ if m.awaits_restart() && m.keeps_its_pod() && !m.crashes() => Urgency::Permitted,
         State::Down(_) | State::Failed(_) | State::Lost => Urgency::Down,
         _ if full => Urgency::NoSpace,
         State::Healthy | State::Starting | State::Impaired(_) | State::Unknown => Urgency::Routine,

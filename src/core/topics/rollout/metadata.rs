@@ -51,7 +51,8 @@ pub(super) fn needs_new_pod(s: &ClusterSituation, wanted: &Blueprint, m: &Member
     };
     let differs = m.member.blueprint.metadata != wanted.metadata;
     let is_suspect = may_be_cause(m) || (is_blamed(s) && !predates_metadata(m));
-    (is_retried(s, good) && (differs || predates_metadata(m))) || (differs && m.has_failed() && is_suspect)
+    let is_untried = differs || (predates_metadata(m) && !m.awaits_restart());
+    (is_retried(s, good) && is_untried) || (differs && m.has_failed() && is_suspect)
 }
 
 /// Whether the member's Pod is refused, or waits for an injected container. Labels and annotations are blamed for nothing else.

@@ -222,7 +222,7 @@ impl Rollout<'_> {
         let lacks_target =
             |other: &&Member| other.revision != Target || other.state == Permitted { changes_revision: true };
         let mut outdated = self.members.iter().filter(lacks_target);
-        // The voters' old Pods may take the room that a new member needs. A voter shows whether the target works.
+        // The voters' old Pods may take the room that a new member needs. A voter shows whether the target works, unless a crash has.
         if m.joining
             && !m.crashed
             && ((self.has_spare && self.may_restart)

@@ -3,7 +3,7 @@
 use etcd_operator_api::{EtcdCluster, conditions, labels};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret, Service};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
@@ -170,7 +170,8 @@ async fn clusters_with_older_defaults_restart_no_member_and_outlive_their_deleti
     for cluster in [&grown, &all[3]] {
         let name = cluster.name_any();
         scene.api::<EtcdCluster>().delete(&name, &DeleteParams::default()).await.unwrap();
-        scene.wait_gone::<EtcdCluster>(&name).await;
+        // After the change of the CRDs, the garbage collector may list again. It would then miss the deletion of a cluster that is back.
+        scene.wait_gone::<Service>(&name).await;
         scene.create(cluster).await;
         converged(&scene, &name, cluster.spec.replicas.try_into().unwrap(), LIMIT).await;
         assert_eq!(ask(&scene, &name, &["get", "key"]).await["count"], 1, "{name}");
