@@ -147,6 +147,7 @@ tests:
   "rollouts::": [member-down]
   rollouts::what_an_admission_policy_does_to_pods_is_no_reason_to_restart_them: [outage]
   "scaling::": [member-down]
+  scaling::a_member_joins_although_the_kubelet_has_left_its_file_stale: [ReconcilePaused]
   scaling::a_size_that_no_node_can_take_is_corrected_without_a_word_to_the_voters: [PodUnschedulable]
   "schedules::": [failing-backup]
   "serial::": [member-down]
