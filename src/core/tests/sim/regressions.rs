@@ -618,7 +618,7 @@ mod slow {
 
     #[test]
     fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
-        let outages = [919, 1_772, 4_019, 4_097, 5_536, 5_625, 11_933, 12_394, 12_828, 13_765]
+        let outages = [919, 1_772, 4_019, 4_097, 5_536, 5_625, 7_002, 11_933, 12_394, 12_828, 13_765]
             .map(|offset| OUTAGES.start + offset);
         let edits =
             [1_940, 2_056, 2_963, 4_982, 8_122, 9_937, 11_957, 12_001].map(|offset| EDITS.start + offset);

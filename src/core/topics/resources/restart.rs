@@ -26,8 +26,9 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.
     let is_second =
         !cures && s.voters().any(|other| other.member.name != m.member.name && s.is_restarting(other));
-    // Once the new member has stalled, the policy decides again whether the restart is worth a stop of writes.
-    let grows_first = !cures && awaits_growth(s, true);
+    // Once the new member has stalled, the policy decides again whether the restart is worth a stop of writes. It has not decided
+    // that for a member that was down.
+    let grows_first = !cures && awaits_growth(s, !permit.was_down());
     let waits =
         (edited || is_second || grows_first) && stays_due && predates_spec(m, pod) && m.probe.serves();
     let is_reverted = edited && permit.changes_spec() && pod.matches_spec;
