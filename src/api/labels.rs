@@ -118,6 +118,8 @@ pub const ADDITIONAL_METADATA: &str = "etcd-operator.cozystack.io/additional-met
 pub const CLIENT_SERVICE: &str = "etcd-operator.cozystack.io/client-service";
 /// On a client's Secret: when `ca.crt` last got another CA, in seconds since 1970.
 pub const CA_ADDED_AT: &str = "etcd-operator.cozystack.io/ca-added-at";
+/// On a Pod: the names of the Secrets with its certificates. The operator's cache keeps no Secret volumes.
+pub const CERTIFICATES: &str = "etcd-operator.cozystack.io/certificates";
 /// On a Pod: the versions of the Secrets with its certificates. A change makes the kubelet update the files at once.
 pub const CERTIFICATE_VERSIONS: &str = "etcd-operator.cozystack.io/certificate-versions";
 /// On a Pod: a hash of the CRL that it mounts. A change makes the kubelet update the file at once.

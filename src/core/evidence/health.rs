@@ -66,6 +66,11 @@ impl<'a> Direction<'a> {
         self.read().is_some_and(|(link, _)| link.since.since(self.began) >= 2 * LINK_TIMEOUT)
     }
 
+    /// Whether an end is terminating. Its last probe may still say that it serves.
+    fn is_ending(&self) -> bool {
+        [self.from, self.to].iter().any(|m| m.pod.present().is_some_and(|pod| pod.deleting))
+    }
+
     pub(crate) fn touches(&self, m: &MemberFacts) -> bool {
         self.from.member.name == m.member.name || self.to.member.name == m.member.name
     }
@@ -108,15 +113,16 @@ fn until_confirmed(
 /// The broken links.
 pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
     until_confirmed(s, &s.cluster.recorded.broken_links, |link| {
-        let lasts = |link: Direction<'_>| link.is_down() && link.age() >= CONNECTING;
+        let lasts = |link: Direction<'_>| link.is_down_for(CONNECTING);
         let both_ways = || lasts(link) && Direction::between(link.to, link.from).is_some_and(lasts);
-        // Its last probe may still say that it serves.
-        let stops = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.deleting);
-        link.is_down()
-            && !stops(link.from)
-            && !stops(link.to)
-            && (s.now.since(link.began) >= LINK_TIMEOUT || both_ways())
+        link.is_down() && !link.is_ending() && (s.now.since(link.began) >= LINK_TIMEOUT || both_ways())
     })
+}
+
+/// Whether a voter cannot dial another, as while DNS has that member's old address. If the first voter restarts too, neither can dial
+/// the other, and that shows only after its Pod is Ready.
+pub(crate) fn is_connecting(s: &ClusterSituation) -> bool {
+    directions(s).any(|link| link.is_down_for(CONNECTING) && !link.is_ending())
 }
 
 /// Whether neither end has been down for long. Such a member is a visible loss, and its node must be free to drain.

@@ -36,11 +36,14 @@ fn is_hurried(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.is_voter(m) && (lacks_quorum(s) || holds_up_cure || (was_down && s.is_outside_window()))
 }
 
-/// The time of a Pod that has no node or shows a failure. It has no progress to lose.
+/// The time of a Pod that has no node or shows a failure. It has no progress to lose, unless its volume or image were slow. Then the
+/// round takes a third of that time.
 pub(super) fn for_blocked_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     let turns = u32::try_from(quorum(s.voters().count())).unwrap_or(u32::MAX);
     let timeout = s.cluster.pending_timeout;
-    if is_hurried(s, m) { timeout.min(ROUND / turns) } else { timeout }
+    let is_pending = m.pod.present().is_some_and(|pod| !pod.has_run());
+    let round = if is_pending { ROUND.max(m.starts.set_up_in / 3) } else { ROUND };
+    if is_hurried(s, m) { timeout.min(round / turns) } else { timeout }
 }
 
 /// The time of a member whose Pod or image is refused.

@@ -4,6 +4,7 @@ use crate::{
     certificates::{MemberTls, Port},
     ids::Uid,
     reason::Reason,
+    stage::Stage,
     version::EtcdVersion,
 };
 
@@ -81,8 +82,12 @@ impl Blueprint {
 
     /// Whether they differ in a setting that a rollback restores. Certificates have their own rollback.
     pub fn differs_reversibly(&self, other: &Blueprint) -> bool {
-        let stage = |blueprint: &Blueprint| blueprint.tls.stage(Port::Peer);
-        (&self.pod, self.version, stage(self)) != (&other.pod, other.version, stage(other))
+        self.reversible() != other.reversible()
+    }
+
+    /// The settings that a rollback restores.
+    pub(crate) fn reversible(&self) -> (&str, Option<EtcdVersion>, Stage) {
+        (&self.pod, self.version, self.tls.stage(Port::Peer))
     }
 
     /// Whether both are equal except for TLS, which the operator derives from Secrets.

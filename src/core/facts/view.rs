@@ -392,7 +392,7 @@ pub struct PodView {
     pub made_from: u64,
     /// Whether it is known to have the settings in its member's spec, as it has again after an edit is taken back.
     pub matches_spec: bool,
-    /// Whether its member's spec names a Secret with certificates that it does not mount.
+    /// Whether it is known to mount other Secrets with certificates than its member's spec names.
     pub lacks_certificates: bool,
     /// Whether a former EtcdMember created the Pod, from a spec that differs from the current one.
     pub outdated: bool,

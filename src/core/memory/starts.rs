@@ -1,10 +1,12 @@
 //! Follows a member's Pods, to learn which were given up and whether etcd has crashed in them.
 
-use std::time::Duration;
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    time::Duration,
+};
 
 use crate::{
-    ids::Uid, observed::ObservedMember, running::STUCK, spec::Blueprint, starts::Starts, time::Time,
-    view::PodFailure,
+    ids::Uid, observed::ObservedMember, running::STUCK, starts::Starts, time::Time, view::PodFailure,
 };
 
 /// With so many Pods given up, the next one gets over four hours, or else `pendingTimeoutSeconds`.
@@ -16,8 +18,8 @@ pub(super) struct StartsWatch {
     /// The Pod that was observed last.
     pod: Option<WatchedPod>,
     serving_since: Option<Time>,
-    /// The settings that [`Starts::crashed`] is about.
-    crashed_with: Option<Box<Blueprint>>,
+    /// A hash of the member's revision.
+    revision: Option<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -32,9 +34,9 @@ struct WatchedPod {
 impl StartsWatch {
     /// Takes over the crash of a member that is gone. It counts if this member has the same settings.
     pub(super) fn inherit(&mut self, gone: &Self) {
-        if self.seen.crashed < gone.seen.crashed {
-            self.seen.crashed = gone.seen.crashed;
-            self.crashed_with.clone_from(&gone.crashed_with);
+        if self.revision == gone.revision && self.seen.crashed < gone.seen.crashed {
+            (self.seen.crashed, self.seen.ran_out_of_memory) =
+                (gone.seen.crashed, gone.seen.ran_out_of_memory);
         }
     }
 
@@ -68,19 +70,27 @@ impl StartsWatch {
             self.seen.given_up.push(now);
             self.seen.ever_given_up = self.seen.ever_given_up.saturating_add(1);
         }
-        if self.crashed_with.take_if(|settings| settings.differs_reversibly(&member.blueprint)).is_some() {
-            self.seen.crashed = None;
+        let revision = BuildHasherDefault::<DefaultHasher>::new().hash_one(member.blueprint.reversible());
+        if self.revision.replace(revision).is_some_and(|before| before != revision) {
+            (self.seen.revised, self.seen.crashed, self.seen.ran_out_of_memory) = (Some(now), None, false);
+        }
+        if same.is_none() || serves {
+            self.seen.set_up_in = Duration::ZERO;
         }
         let Some(pod) = pod else { return };
         // A new member exits until its peers know it, and a leaving one once it is removed. A crash before this process began
         // counts as one that has just happened.
         let has_crashed = pod.restarts > same.as_ref().map_or(0, |last| last.restarts);
-        let counts = (member.had_data() && member.stays()) || pod.trouble == Some(PodFailure::OutOfMemory);
+        let is_out_of_memory = pod.trouble == Some(PodFailure::OutOfMemory);
+        let counts = (member.had_data() && member.stays()) || is_out_of_memory;
         if has_crashed && counts && (pod.made_from >= member.pod_generation || pod.matches_spec) {
             self.seen.crashed = Some(now);
-            self.crashed_with = Some(Box::new(member.blueprint.clone()));
+            self.seen.ran_out_of_memory |= is_out_of_memory;
         }
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
+        if !serves && same.is_some_and(|last| last.quiet_since != quiet_since) {
+            self.seen.set_up_in += quiet_for;
+        }
         self.pod = Some(WatchedPod {
             uid: pod.uid.clone(),
             made_from: pod.made_from,

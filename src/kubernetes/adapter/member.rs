@@ -221,6 +221,7 @@ impl Kubernetes {
         }
         pod.metadata = with_versions(pod.metadata, member, get);
         pod.annotations_mut().insert(labels::MEMBER_SPEC.to_owned(), adoption::member_spec(member));
+        pod.annotations_mut().insert(labels::CERTIFICATES.to_owned(), adoption::certificates(member));
         Ok(self.with_own_secrets(key, member, pod))
     }
 

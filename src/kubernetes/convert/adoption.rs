@@ -247,14 +247,14 @@ pub(crate) fn matches_spec(pod: &Pod, member: &EtcdMember) -> bool {
         && pod.annotations().get(labels::MEMBER_SPEC).is_some_and(|value| *value == member_spec(member))
 }
 
-/// Whether the member's spec names a Secret with certificates that the Pod does not mount.
+/// The value of [`labels::CERTIFICATES`] for a Pod of this member.
+pub(crate) fn certificates(member: &EtcdMember) -> String {
+    Vec::from_iter(super::tls::mounted([member])).join(",")
+}
+
+/// Whether the Pod is known to mount other Secrets with certificates than the member's spec names.
 pub(crate) fn lacks_certificates(pod: &Pod, member: &EtcdMember) -> bool {
-    let volumes = || pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let is_mounted = |name: &String| {
-        volumes().filter_map(|volume| volume.secret.as_ref()?.secret_name.as_ref()).any(|has| has == name)
-    };
-    let named = spec_diff::mounts(member.spec.tls.as_ref());
-    !named.client.iter().chain(&named.peer).all(is_mounted)
+    pod.annotations().get(labels::CERTIFICATES).is_some_and(|has| *has != certificates(member))
 }
 
 #[cfg(test)]

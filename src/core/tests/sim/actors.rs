@@ -157,6 +157,9 @@ impl Operator {
     fn shows_pods(&mut self, w: &mut World) {
         let seen = self.seen();
         self.memory.situation(&seen, w.now);
+        for pod in self.cache.pods.iter().flatten().filter(|pod| pod.view.started) {
+            w.show_version(pod.made_from.version);
+        }
         for pod in seen.members.iter().filter_map(|m| m.pod.present()).filter(|pod| pod.ready) {
             w.ledger.shown_up.insert(pod.uid.clone(), pod.restarts);
         }
@@ -197,6 +200,11 @@ impl Operator {
     /// Whether the supervisor has decided on an action that is not carried out yet.
     pub(crate) fn is_acting(&self) -> bool {
         self.pending.is_some()
+    }
+
+    /// Likewise for a member's actor, which may also have messages to read.
+    pub(crate) fn is_member_acting(&self, m: M) -> bool {
+        self.actors.get(&m).is_some_and(|actor| actor.pending.is_some() || !actor.mailbox.is_empty())
     }
 
     /// What the stores show, with what a decision rests on as it is.
@@ -445,8 +453,9 @@ impl Operator {
         let Some(shown) = seen.members.iter().find(|s| s.member.name == name_of(m)) else { return false };
         let Some(endpoint) = endpoint(shown, None) else { return false };
         let is_prompt = w.is_prompt();
-        let process = w.answers_at(endpoint.address.ip());
         let probe = w.probe_at(&endpoint);
+        w.show_version(probe.status().and_then(|status| status.version));
+        let process = w.answers_at(endpoint.address.ip());
         let Some(actor) = self.actors.get_mut(&m) else { return false };
         // A signal makes the supervisor send an input, which starts a probe.
         if is_prompt {

@@ -74,6 +74,7 @@ impl World {
             original,
             padded: 0,
             cluster_version: 6,
+            is_minor_unseen: false,
         });
         self.defrags = Some(Defrags::default());
         self.set_data(20 * MIB);

@@ -125,6 +125,9 @@ pub(crate) struct Load {
     pub(crate) padded: u64,
     /// The oldest minor that can start.
     pub(crate) cluster_version: u32,
+    /// Whether the only voter has run this minor, and neither its Pod's status nor a probe has shown that to the operator. No operator
+    /// can tell that from a Pod that never ran.
+    pub(crate) is_minor_unseen: bool,
 }
 
 impl World {
@@ -411,10 +414,18 @@ impl World {
         self.load.as_ref().and(self.server.pod(m)?.made_from.version)
     }
 
+    /// The operator learns that etcd has run with this version.
+    pub(crate) fn show_version(&mut self, version: Option<EtcdVersion>) {
+        if let Some((load, version)) = self.load.as_mut().zip(version) {
+            load.is_minor_unseen &= version.minor < load.cluster_version;
+        }
+    }
+
     /// A process has started. Its log must be ready for its version, and its data must fit into its quota.
     pub(crate) fn check_start(&mut self, m: M) {
         let (Some(load), Some(index)) = (&self.load, self.main_instance()) else { return };
         let (padded, oldest, outages) = (load.padded, load.cluster_version, load.outages);
+        let is_unseen = load.is_minor_unseen;
         let (Some(p), Some(version)) = (self.etcd.processes.iter().find(|p| p.m == m), self.version_of(m))
         else {
             return;
@@ -425,7 +436,7 @@ impl World {
                 format!("harm: m{m} gets a quota of {} MiB for {} MiB of data", quota / MIB, file / MIB)
             });
         }
-        if version.minor < oldest || (version.minor > oldest && padded == 0) {
+        if (version.minor < oldest && !is_unseen) || (version.minor > oldest && padded == 0) {
             self.violated(|| format!("m{m} starts etcd {version} on data that is not ready for it"));
         }
         let runs_it = |m: M| {
@@ -433,7 +444,9 @@ impl World {
                 && self.version_of(m).is_some_and(|v| v.minor >= version.minor)
         };
         if self.etcd.has_quorum(index) && self.etcd.instances[index].members.iter().all(|l| runs_it(l.m)) {
-            self.load.iter_mut().for_each(|load| load.cluster_version = version.minor);
+            let is_alone = self.voters().len() == 1;
+            (self.load().cluster_version, self.load().is_minor_unseen) =
+                (version.minor, is_alone && (is_unseen || version.minor > oldest));
         }
     }
 }

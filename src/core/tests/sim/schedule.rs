@@ -372,9 +372,14 @@ pub(crate) fn round(w: &mut World) -> bool {
         let mut moved = false;
         (0..6).for_each(|kind| op.sync(w, kind));
         for _ in 0..3 {
-            moved |= op.supervise(w);
+            let (was_acting, has_moved) = (op.is_acting(), op.supervise(w));
+            moved |= has_moved;
             if dies(op, w) {
                 return true;
+            }
+            // The next step would decide the same.
+            if w.fair && !was_acting && !has_moved {
+                break;
             }
         }
         moved |= op.maintain(w);
@@ -387,9 +392,13 @@ pub(crate) fn round(w: &mut World) -> bool {
             }
             moved |= op.probe_member(w, m);
             for _ in 0..2 {
-                moved |= op.act_member(w, m);
+                let (was_acting, has_moved) = (op.is_member_acting(m), op.act_member(w, m));
+                moved |= has_moved;
                 if dies(op, w) {
                     return true;
+                }
+                if w.fair && !was_acting && !has_moved {
+                    break;
                 }
             }
         }

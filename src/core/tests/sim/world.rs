@@ -293,6 +293,7 @@ impl World {
             self.after_write(call);
             self.note_recovery(recovery);
             self.check_restore(call, cluster.as_deref());
+            self.tell_rollout(call, cluster.as_deref());
             self.observe(Event::Wrote(call));
         }
         done

@@ -12,7 +12,8 @@ use std::{collections::BTreeMap, time::Duration};
 use etcd_operator_core::{etcd::quorum, spec::Blueprint, time::Time};
 
 use super::{
-    kube::{M, PodObj},
+    calls::ApiCall,
+    kube::{ClusterObj, M, PodObj},
     load::{Breakdown, CROWDS, Flaw, backoff},
     world::World,
 };
@@ -57,6 +58,27 @@ impl World {
 
     pub(crate) fn last_good(&self) -> Option<&Blueprint> {
         Some(&self.server.cluster.as_ref()?.view.recorded.last_good.as_ref()?.blueprint)
+    }
+
+    /// Tells what a write has changed about a rollout. `before` is the EtcdCluster before it.
+    pub(crate) fn tell_rollout(&mut self, call: &ApiCall, before: Option<&ClusterObj>) {
+        if self.story.is_none() || self.load.is_none() {
+            return;
+        }
+        if let ApiCall::Update { m, blueprint, .. } = call {
+            self.log(|| {
+                format!("apiserver: m{m} has {:?} and the metadata {:?}", blueprint.pod, blueprint.metadata)
+            });
+        }
+        let describe = |cluster: &ClusterObj| {
+            let (_, pause) = cluster.view.recorded.pause()?;
+            let metadata = if pause.keeps_metadata { "new" } else { "old" };
+            Some(format!("is paused, with the {metadata} metadata. {}: {}", pause.member, pause.why))
+        };
+        let pause = self.server.cluster.as_deref().and_then(describe);
+        if pause != before.and_then(describe) {
+            self.log(|| format!("apiserver: the rollout {}", pause.as_deref().unwrap_or("resumes")));
+        }
     }
 
     /// Notes a fault, or its end.

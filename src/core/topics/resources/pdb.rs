@@ -99,7 +99,10 @@ fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
         return Some("no member can start without a JWT key");
     }
     let is_broken = health::broken_links(s).iter().any(|link| health::has_both_ends(s, link));
-    (is_broken || leadership::bypasses_link(s)).then_some("a link between voters is broken")
+    if is_broken || leadership::bypasses_link(s) {
+        return Some("a link between voters is broken");
+    }
+    (s.has_spare_voter() && health::is_connecting(s)).then_some("a voter has yet to connect to another")
 }
 
 /// The member that a drain may evict although the PDB allows no eviction: every broken link ends at it, and its node is cordoned.
@@ -152,7 +155,7 @@ pub fn refuses_eviction(s: &ClusterSituation, m: &MemberFacts) -> bool {
 pub(crate) fn awaited_by(s: &ClusterSituation) -> Option<&MemberFacts> {
     let m = s.restarting().filter(|m| refuses_eviction(s, m))?;
     let is_back = m.pod.present()?.fulfils(m.member.permit.as_ref()?);
-    let all_serve = s.voters().all(|m| m.probe.serves() && !m.defragmenting);
+    let all_serve = s.voters().all(|m| m.probe.serves() && !m.defragmenting) && !health::is_connecting(s);
     (!is_back && all_serve && !allows_no_restart(s, s.voters().count())).then_some(m)
 }
 

@@ -43,11 +43,7 @@ impl<'a> Input<'a> {
             return None;
         }
         let mut members: Vec<&MemberFacts> = s.members.iter().filter(|m| must_run(s, m)).collect();
-        // The member that has been down for longest goes first, so that attempts take turns. The leader goes last, because
-        // each restart of a leader costs an election.
-        let down_since =
-            |m: &MemberFacts| m.no_progress_since.filter(|_| !m.awaits_restart()).unwrap_or(s.now);
-        members.sort_by_key(|m| (down_since(m), s.is_leader(m), m.member.created));
+        members.sort_by_key(|m| place(s, m));
         let entries: Vec<Entry<'a>> = members.into_iter().map(|m| entry(s, &wanted, m)).collect();
         Some(Self { s, phase: phase(s, &entries), entries })
     }
@@ -70,6 +66,14 @@ impl<'a> Input<'a> {
             has_broken_link: !s.cluster.recorded.broken_links.is_empty(),
         })
     }
+}
+
+/// The order of the members. Those that are down go first. After a failure they take turns, so the one that has had its revision for
+/// longest is next. The leader goes last, because each restart of a leader costs an election.
+fn place(s: &ClusterSituation, m: &MemberFacts) -> impl Ord + use<> {
+    let has_failed = s.cluster.recorded.last_good.as_ref().is_some_and(|good| good.retry.is_some());
+    let turn = m.no_progress_since.map(|since| (m.starts.revised.filter(|_| has_failed), since));
+    (turn.is_none(), turn, s.is_leader(m), m.member.created)
 }
 
 fn service(s: &ClusterSituation) -> Service {

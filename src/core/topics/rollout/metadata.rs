@@ -76,14 +76,14 @@ pub(super) fn can_swap(s: &ClusterSituation) -> bool {
         && !(pause.keeps_metadata && is_blamed(s))
 }
 
-/// Whether a member keeps the last good labels and annotations after a failure: until etcd has started, or for the whole pause if
+/// Whether a member keeps the last good labels and annotations after a failure: until it serves, or for the whole pause if
 /// they are blamed.
 pub(super) fn is_withheld(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let Some(good) = s.cluster.recorded.last_good.as_deref() else { return false };
     let goes_back = good.rollback.as_ref().map_or(good.retry.is_some(), |pause| !pause.keeps_metadata);
     goes_back
         && good.blueprint.metadata == m.member.blueprint.metadata
-        && (is_blamed(s) || !is_up(m) || m.awaits_restart())
+        && (is_blamed(s) || !m.probe.serves() || m.awaits_restart())
 }
 
 /// Whether the member's trouble may be what admission made of labels and annotations that have been edited since. The edit is

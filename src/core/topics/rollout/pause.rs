@@ -6,9 +6,9 @@ use super::{
     input::Input,
     metadata,
     policy::{Decision, Step},
+    rollback,
 };
 use crate::{
-    health,
     record::{LastGood, Retry, Rollback},
     running::stalled_for,
     situation::{ClusterSituation, MemberFacts},
@@ -87,9 +87,6 @@ fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retr
         after: Time(end.0 / 1_000 * 1_000),
         crashed: None,
     });
-    // A Pod that was kept has another revision.
-    let crashed = (m.crashes() && !m.awaits_restart())
-        || s.voters().any(|voter| health::has_target(s, voter) && health::has_crashed(s, voter))
-        || before.is_some_and(|retry| retry.crashed == Some(true));
+    let crashed = rollback::crashes_with_target(s) || before.is_some_and(|retry| retry.crashed == Some(true));
     Retry { crashed: Some(crashed), ..retry }
 }

@@ -74,7 +74,7 @@ pub(super) struct Member {
     pub full: bool,
     /// Whether the operator has restarted it while it worked, and it is not back yet.
     pub restarted: bool,
-    /// Whether etcd has crashed in it in the last ten minutes, with new settings, after it had joined.
+    /// Whether etcd has crashed in it in the last ten minutes, with new settings.
     pub crashed: bool,
     /// Whether a check in `holds.rs` says "not yet".
     pub held: bool,
@@ -126,7 +126,7 @@ pub(super) enum Service {
 /// All that the rules see.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rollout<'a> {
-    /// The member that has been down for longest comes first, and the leader last.
+    /// Members that are down come first, in the order of their turns. The leader comes last.
     pub members: &'a [Member],
     pub phase: Phase,
     pub service: Service,
@@ -346,11 +346,14 @@ impl Rollout<'_> {
     }
 
     /// A member that is down takes a fresh edit at once, because the edit may be its cure. In a retry, a member with the last good
-    /// revision waits until it has failed. It does not wait if a quorum serves and etcd has started with the target.
+    /// revision waits until it has failed. It does not wait if a quorum serves and etcd has started with the target. Nor does it wait
+    /// for admission, once admission has made another member fail with that revision: that member would get every turn.
     fn await_its_turn(&self, m: &Member) -> Option<Wait> {
         let has_gone_back = self.phase == Retry && m.revision == LastGood && !m.stale;
         let target_works = self.service != Service::NoQuorum && self.target_has_started();
-        (has_gone_back && !target_works).then_some(Wait::KeepsItsTurn)
+        let is_stopped = |other: &Member| other.revision == LastGood && other.state == Failed(Admission);
+        let is_in_vain = m.state == Down(Admission) && self.members.iter().any(is_stopped);
+        (has_gone_back && !target_works && !is_in_vain).then_some(Wait::KeepsItsTurn)
     }
 
     /// Under NOSPACE a restart costs no write, so it waits for no absent member. It waits for the restart before it.

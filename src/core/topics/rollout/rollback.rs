@@ -38,15 +38,8 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     good.broken_links = health::broken_anyway(s, &good);
-    // Members keep the target during a pause, and may crash with it later. A single exit may be that of a node's reboot.
-    let crashes = |m: &MemberFacts| {
-        let is_its_fault = m.trouble() == Some(&PodFailure::OutOfMemory) || (m.crashes() && m.has_failed());
-        // During a pause the target has the last good version.
-        let has_edit =
-            is_up_to_date(m) && m.member.blueprint.pod == target.pod && health::has_new_settings(s, m);
-        is_its_fault && has_edit
-    };
-    if let Some(retry) = good.retry.as_mut().filter(|_| s.voters().any(crashes)) {
+    // Members keep the target during a pause, and may crash with it later.
+    if let Some(retry) = good.retry.as_mut().filter(|_| crashes_with_target(s)) {
         retry.crashed = Some(true);
     }
     // The backoff belongs to one revision.
@@ -76,6 +69,17 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let metadata = Some(good.blueprint.metadata)
         .filter(|had| *had != target.metadata && !metadata::works_with(s, target))?;
     Some(Box::new(LastGood::of(Blueprint { metadata, ..target.clone() }, s.wanted().unwrap_or(0))))
+}
+
+/// Whether etcd has run out of memory with the new settings, or keeps exiting. A single exit may be that of a node's reboot.
+pub(super) fn crashes_with_target(s: &ClusterSituation) -> bool {
+    s.members.iter().any(|m| {
+        let was_killed = m.trouble() == Some(&PodFailure::OutOfMemory) || m.starts.ran_out_of_memory;
+        // During a pause the target has the last good version.
+        let has_settings = s.target().is_some_and(|target| target.pod == m.member.blueprint.pod);
+        let has_edit = has_settings && is_up_to_date(m) && health::has_new_settings(s, m);
+        has_edit && (was_killed || (m.crashes() && m.has_failed()))
+    })
 }
 
 /// Whether the last good revision has become the spec, as when only the minor has changed and must stay.

@@ -251,15 +251,18 @@ fn a_pod_of_a_former_etcdmember_is_outdated_only_if_the_spec_has_changed() {
 }
 
 #[test]
-fn a_pod_lacks_the_certificates_that_it_does_not_mount() {
+fn a_cached_pod_lacks_certificates_only_if_it_was_created_with_others() {
+    use crate::cache::Watched as _;
     let mut member = member_of(&formed("c", json!({})), false);
-    let pod =
-        json!({"spec": {"containers": [], "volumes": [{"name": "tls", "secret": {"secretName": "old"}}]}});
-    let pod: Pod = serde_json::from_value(pod).unwrap();
-    for (name, lacks) in [("old", false), ("new", true)] {
-        member.spec.tls = serde_json::from_value(json!({"peerSecretRef": {"name": name}})).unwrap();
-        assert_eq!(lacks_certificates(&pod, &member), lacks);
-    }
+    let with = |name| serde_json::from_value(json!({"peerSecretRef": {"name": name}})).unwrap();
+    member.spec.tls = with("old");
+    let mut pod = Pod::default();
+    assert!(!lacks_certificates(&pod, &member), "an earlier release has created it");
+    pod.annotations_mut().insert(labels::CERTIFICATES.into(), certificates(&member));
+    pod.prune();
+    assert!(!lacks_certificates(&pod, &member));
+    member.spec.tls = with("new");
+    assert!(lacks_certificates(&pod, &member));
 }
 
 #[test]
