@@ -130,7 +130,7 @@ impl Children {
             let uid = &member.member.uid;
             if self.members.get(uid).is_none_or(|slot| slot.is_due(now)) {
                 // Boxed, like the guard's start, so that an idle supervisor needs no memory for the future.
-                let args = (self.args(member, &guard), memory.member_memory(uid));
+                let args = (self.args(member, &guard), memory.member_memory(uid, now));
                 let spawn = MemberActor::spawn_linked(None, MemberActor, args, self.supervisor.get_cell());
                 let (actor, _) = Box::pin(spawn).await?;
                 let slot = self.members.entry(uid.clone()).or_insert_with(|| Box::new(Slot::new()));

@@ -16,7 +16,7 @@ pub const CONTAINER: &str = "etcd";
 pub const RESTORE_CONTAINER: &str = "restore";
 /// The init container that installs the agent binary for the restore container.
 pub const INSTALL_CONTAINER: &str = "install-tools";
-/// Name of the init container that raises the revision in a recovery.
+/// The init container in which earlier releases raised the revision in a recovery.
 pub const REVISION_CONTAINER: &str = "raise-revision";
 /// The init container after which the kubelet publishes the IP of a member's Pod.
 pub const PUBLISH_CONTAINER: &str = "publish-ip";

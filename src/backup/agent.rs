@@ -187,15 +187,12 @@ fn failed_as_text(failure: Failure) -> ExitCode {
     fail(&message)
 }
 
-/// A termination message tells the operator that the revision was not raised, and why. etcd then starts only if the user
-/// has allowed the old revision.
 fn report_raised_revision(outcome: Result<u64, Failure>) -> ExitCode {
     match outcome {
         Ok(revision) => succeed(format!("the revision is raised to {revision}")),
         Err(failure) => {
             let _ = std::fs::write(TERMINATION_LOG, cut(&failure.to_string()));
-            let message = format!("the revision is not raised: {failure}");
-            if optional("ALLOW_OLD_REVISION").is_some() { succeed(message) } else { fail(&message) }
+            fail(&format!("the revision is not raised: {failure}"))
         }
     }
 }

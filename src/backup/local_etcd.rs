@@ -21,7 +21,10 @@ use crate::{
     settings::{program, required},
 };
 
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// A temporary etcd is alone, so it need not wait a second for its election. A member that gets peers must not have these flags.
+pub(crate) const QUICK_ELECTION: [&str; 2] = ["--heartbeat-interval=10", "--election-timeout=100"];
 
 /// A port for [`start_and_check`].
 pub(crate) fn free_port() -> Result<u16, Failure> {
@@ -50,6 +53,7 @@ pub(crate) async fn start_and_check(
         .arg(format!("--advertise-client-urls=http://127.0.0.1:{port}"))
         // It has no peer, so any port will do.
         .args(["--listen-peer-urls=http://127.0.0.1:0", "--log-level=error"])
+        .args(QUICK_ELECTION)
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .kill_on_drop(true)

@@ -30,7 +30,7 @@ use tokio::{
 
 use crate::{
     failure::Failure,
-    local_etcd::{POLL_INTERVAL, get, is_ok},
+    local_etcd::{POLL_INTERVAL, QUICK_ELECTION, get, is_ok},
     raft_index, revision,
 };
 
@@ -80,7 +80,12 @@ async fn run<T>(
     listen: impl Fn(&str),
 ) -> io::Result<T> {
     let (program, flags) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut etcd = Command::new(program).args(flags).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let mut etcd = Command::new(program)
+        .args(flags)
+        .args(QUICK_ELECTION)
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
     let pid = etcd.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let (pid, log) = pid.zip(etcd.stderr.take()).ok_or(io::ErrorKind::NotFound)?;
     let mut ended = pin!(async {

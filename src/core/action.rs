@@ -599,6 +599,11 @@ pub(crate) fn delete_pod(pod: &PodView, why: Reason) -> MemberAction {
     }
 }
 
+/// Deletes the Pod of a member that takes no writes. With an open watch, etcd would take 7 s to shut down.
+pub(crate) fn kill_pod(pod: &PodView, why: Reason) -> MemberAction {
+    MemberAction::DeletePod { pod_uid: pod.uid.clone(), ready: pod.ready, grace: Some(1), why }
+}
+
 pub(crate) fn act(action: ClusterAction) -> ClusterDecision {
     ClusterDecision::Act(action)
 }

@@ -49,13 +49,7 @@ pub(crate) fn objects() -> BTreeMap<&'static str, Value> {
         ("PDB", json!(disruption_budget(&cluster, 2, None).unwrap())),
         ("PVC", json!(resources::pvc(&member).unwrap())),
         ("member", json!(resources::pod(&member, &settings, &instruction).unwrap())),
-        (
-            "recovery",
-            json!(
-                resources::recovery_pod(&member, &settings, &instruction, resources::RaiseRevision::Required)
-                    .unwrap()
-            ),
-        ),
+        ("recovery", json!(resources::recovery_pod(&member, &settings, &instruction, false).unwrap())),
         ("restore", json!(resources::pod(&restored, &settings, &instruction).unwrap())),
         ("snapshot", json!(resources::snapshot_pod(&snapshot, &cluster, &members, image).unwrap())),
         ("prefix", json!(resources::prefix_restore_pod(&prefix, &cluster, &members, image).unwrap())),

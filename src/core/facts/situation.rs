@@ -72,6 +72,9 @@ pub struct MemberFacts {
     pub no_progress_since: Option<Time>,
     /// How its Pods have started and crashed.
     pub starts: Starts,
+    /// The role in a recovery or a restore by which the member's actor decides, as it has reported. It has no call in flight that it
+    /// began with another role, and it reports a new role before it acts on that.
+    pub role: Option<RecoveryRole>,
     /// Whether the member is being defragmented. It does not answer meanwhile, so its silence proves nothing.
     pub defragmenting: bool,
     /// Where the Pod and the PVC differ from `additionalMetadata`, if a repair is due.
@@ -247,6 +250,8 @@ pub struct ClusterSituation {
     pub former: Vec<FormerMember>,
     /// The last member list.
     pub list: ObservedList,
+    /// Until when the create of a Pod may still land: one with an unknown outcome, or one of an actor that has ended.
+    pub pods_in_doubt_until: Time,
     /// When the EtcdMembers were last read live from the API server.
     pub members_confirmed: Option<Time>,
     /// The API server's last error, while it keeps refusing an object of the cluster itself.
@@ -509,6 +514,13 @@ pub enum RecoveryRole {
     Starts,
     /// The member was staged for a restore that was cancelled. It is deleted with its volume.
     Discarded,
+}
+
+impl RecoveryRole {
+    /// Whether a member with this role creates no Pod.
+    pub fn is_fenced(self) -> bool {
+        matches!(self, Self::Fenced | Self::MarksPvc | Self::Discarded)
+    }
 }
 
 /// The result of creating a member's next Pod as a dry run.

@@ -398,8 +398,10 @@ pub struct PodView {
     pub outdated: bool,
     /// The kubelet's restart count of the container.
     pub restarts: u32,
-    /// Whether this is a recovery Pod: etcd runs once, with `--force-new-cluster`, and listens on loopback only.
+    /// Whether this is a recovery Pod: etcd runs with `--force-new-cluster`, and listens on loopback only.
     pub is_recovery: bool,
+    /// Whether a recovery Pod has made its member the only one: the agent has succeeded, or etcd without an agent is Ready.
+    pub has_rewritten: bool,
     /// Why a recovery Pod does not raise the revision. None if it does, and for any other Pod.
     pub revision_not_raised: Option<NotRaised>,
     /// The progress of restoring a snapshot into the volume. None if the Pod runs etcd.

@@ -133,7 +133,7 @@ pub struct Evidence<'a> {
     pub list: &'a MemberList,
     /// The probes of this reconcile, by member ID. A member that is missing here was not probed.
     pub probes: &'a BTreeMap<MemberId, Probe>,
-    /// For a promotion: a second probe of the learner, at least [`MIN_PROBE_GAP`] after the first.
+    /// For a promotion that raises the quorum: a second probe of the learner, at least [`MIN_PROBE_GAP`] after the first.
     pub second_probe: Option<&'a Probe>,
     /// Whether the affected member's data is lost or about to be: its volume is gone or being deleted (see
     /// [`crate::volume::is_volume_doomed`]), or the Pod that had the data in memory is.
@@ -384,17 +384,28 @@ fn learner_doomed(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     if e.loses_data { wait(Reason::VolumeMissing) } else { None }
 }
 
+/// Whether one more voter raises the quorum. Otherwise a learner that dies right after its promotion costs no tolerance.
+pub(super) fn raises_quorum(list: &MemberList) -> bool {
+    let voters = list.voters().count();
+    quorum(voters + 1) > quorum(voters)
+}
+
+/// The learner's last probe that its promotion needs.
+fn last_probe<'a>(learner: &ListedMember, e: &'a Evidence<'_>) -> Option<&'a Probe> {
+    if raises_quorum(e.list) { e.second_probe } else { e.probe(learner.id) }
+}
+
 /// etcd would promote a dead learner, and a cluster of one voter then loses its quorum for good. So the learner itself must
-/// have answered twice, with the expected member ID and cluster ID, and with a leader.
+/// have answered, with the expected member ID and cluster ID, and with a leader. If the quorum rises, it must have answered twice.
 fn learner_not_answering(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let member = e.list.at(change.peer_url())?;
-    let steady = match (e.probe(member.id), e.second_probe) {
+    let steady = match (e.probe(member.id), last_probe(member, e)) {
         (
             Some(Probe::Answered { at: first_at, status: first, .. }),
-            Some(Probe::Answered { at: second_at, status: second, .. }),
+            Some(Probe::Answered { at: last_at, status: last, .. }),
         ) => {
-            second_at.since(*first_at) >= MIN_PROBE_GAP
-                && [first, second].iter().all(|s| {
+            (last_at.since(*first_at) >= MIN_PROBE_GAP || !raises_quorum(e.list))
+                && [first, last].iter().all(|s| {
                     s.member_id == member.id && s.cluster_id == e.list.cluster_id && s.leader.is_some()
                 })
         }
@@ -403,8 +414,8 @@ fn learner_not_answering(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     if member.started() && steady { None } else { wait(Reason::LearnerNotAnswering) }
 }
 
-fn learner_behind(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
-    let learner = e.second_probe.and_then(Probe::status).map(|s| s.applied_index);
+fn learner_behind(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+    let learner = last_probe(target(change, e)?, e).and_then(Probe::status).map(|s| s.applied_index);
     let leader = e.leader().and_then(|id| e.probe(id)?.status()).map(|s| s.applied_index.max(s.raft_index));
     match (learner, leader) {
         (Some(learner), Some(leader)) if learner.saturating_add(MAX_LEARNER_LAG) >= leader => None,

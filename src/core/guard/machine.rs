@@ -12,7 +12,12 @@ use std::{
 
 use super::{
     AmbiguousCall, Answer, Call, Change, Evidence, GuardMemory, GuardReport, MIN_PROBE_GAP, MemberOutcome,
-    Observation, Request, Verdict, calls::Calls, judge::SOON, rank, request::wait, weigh,
+    Observation, Request, Verdict,
+    calls::Calls,
+    judge::{SOON, raises_quorum},
+    rank,
+    request::wait,
+    weigh,
 };
 use crate::{
     endpoint::{endpoints, listed},
@@ -317,10 +322,11 @@ impl<R> Reconcile<R> {
         None
     }
 
-    /// A learner that has answered is probed again before its promotion.
+    /// A learner that has answered is probed again before a promotion that raises the quorum.
     fn second_probe(&self, change: &Change) -> Option<Command<R>> {
         let Change::Promote { peer_url } = change else { return None };
-        let id = self.list.as_ref()?.at(peer_url).filter(|m| m.is_learner)?.id;
+        let id =
+            self.list.as_ref().filter(|list| raises_quorum(list))?.at(peer_url).filter(|m| m.is_learner)?.id;
         let Probe::Answered { at, .. } = self.probes.as_ref()?.get(&id)? else { return None };
         Some(Command::Probe([(id, self.endpoint(id)?)].into(), *at + MIN_PROBE_GAP))
     }

@@ -21,7 +21,7 @@ use crate::{
         ClusterSituation, MemberFacts, MemberSituation, ObservedList, Owner, RemovalCheck, RestartMethod,
         Shutdown,
     },
-    time::Time,
+    time::{Time, timeouts},
     topics::{
         halt::halts,
         leadership,
@@ -54,6 +54,8 @@ pub struct ClusterMemory {
     pub(super) guard: GuardPart,
     /// Boxed, because a B-tree allocates eleven values at once.
     members: BTreeMap<Uid, Box<MemberMemory>>,
+    /// Until when a Pod may still land that a previous supervisor, or the actor of a member that is gone, has sent.
+    pods_in_doubt_until: Time,
     /// See [`ClusterSituation::lost_node_after`].
     lost_node_after: Option<Duration>,
     timers: BTreeMap<Uid, Box<MemberTimers>>,
@@ -77,7 +79,7 @@ impl ClusterMemory {
     /// An empty memory.
     pub fn new(now: Time, lost_node_after: Option<Duration>) -> Self {
         let guard = GuardPart { list: ObservedList::Unknown { since: now }, ..GuardPart::default() };
-        Self { lost_node_after, guard, ..Self::default() }
+        Self { lost_node_after, guard, pods_in_doubt_until: now + timeouts::API_CALL, ..Self::default() }
     }
 
     /// The input of a cluster decision. None if the cache has no EtcdCluster.
@@ -108,8 +110,11 @@ impl ClusterMemory {
 
     fn build_situation(&mut self, observed: &ObservedCluster, now: Time) -> Option<ClusterSituation> {
         let cluster = observed.cluster.present()?.clone();
-        self.members.retain(|uid, _| observed.members.iter().any(|m| m.member.uid == *uid));
         let is_gone = |uid: &Uid| observed.members.iter().all(|m| m.member.uid != *uid);
+        for (_, mut gone) in self.members.extract_if(.., |uid, _| is_gone(uid)) {
+            gone.actor_ended(now);
+            self.pods_in_doubt_until = self.pods_in_doubt_until.max(gone.pod_in_doubt_until);
+        }
         for (_, gone) in Vec::from_iter(self.timers.extract_if(.., |uid, _| is_gone(uid))) {
             self.timers.values_mut().for_each(|timers| timers.starts.inherit(&gone.starts));
         }
@@ -146,6 +151,11 @@ impl ClusterMemory {
             compacted: self.members.values().map(|m| m.compacted).max().unwrap_or(0),
             former: observed.former.clone(),
             list: self.guard.list.clone(),
+            pods_in_doubt_until: self
+                .members
+                .values()
+                .map(|m| m.pod_in_doubt_until)
+                .fold(self.pods_in_doubt_until, Time::max),
             members_confirmed: own.members_confirmed,
             refused: own
                 .refused
@@ -324,9 +334,11 @@ impl ClusterMemory {
         was_awaited
     }
 
-    /// What a member's actor has reported last. An actor that is restarted goes on from there.
-    pub fn member_memory(&self, member: &Uid) -> MemberMemory {
-        self.members.get(member).map(|memory| MemberMemory::clone(memory)).unwrap_or_default()
+    /// The memory with which a member's actor starts now. One that is restarted goes on from what it has reported last.
+    pub fn member_memory(&self, member: &Uid, now: Time) -> MemberMemory {
+        let mut memory = self.members.get(member).map(|memory| MemberMemory::clone(memory));
+        memory.iter_mut().for_each(|memory| memory.actor_ended(now));
+        memory.unwrap_or_default()
     }
 
     /// The supervisor's copy of a member's memory. An observer that has no actors records its probes there.

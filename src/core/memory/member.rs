@@ -8,8 +8,8 @@ use crate::{
     ids::{MemberId, Uid},
     links::{PeerMetrics, Peers},
     observed::ObservedMember,
-    situation::{DryRun, FailedPods},
-    time::Time,
+    situation::{DryRun, FailedPods, RecoveryRole},
+    time::{Time, timeouts},
     view::{MemberView, PodView},
 };
 
@@ -43,6 +43,10 @@ pub struct MemberMemory {
     /// Bytes of its database file when it last answered.
     pub(super) file: Option<u64>,
     pub(super) attempts: Attempts,
+    /// See [`crate::situation::MemberFacts::role`].
+    pub(super) role: Option<RecoveryRole>,
+    /// Until when a create of its Pod with an unknown outcome may still land.
+    pub(super) pod_in_doubt_until: Time,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
     pub(super) failing_write: Option<String>,
     /// The API server's error for the PVC expansion, and its time.
@@ -94,6 +98,23 @@ impl MemberMemory {
             self.attempts.dry_run = None;
         }
         is_new
+    }
+
+    /// Records the role by which the actor decides from now on. Returns whether it is another.
+    pub(crate) fn set_role(&mut self, role: Option<RecoveryRole>) -> bool {
+        std::mem::replace(&mut self.role, role) != role
+    }
+
+    /// Records that the create of a Pod may have been sent by now, and its outcome is not known.
+    pub(crate) fn doubt_pod(&mut self, now: Time) {
+        self.pod_in_doubt_until = now + timeouts::API_CALL;
+    }
+
+    /// Records that the member's actor has ended. Unless it was fenced, it may have had a create in flight.
+    pub(super) fn actor_ended(&mut self, now: Time) {
+        if !self.role.is_some_and(RecoveryRole::is_fenced) {
+            self.doubt_pod(now);
+        }
     }
 
     /// Records that a Pod was created.

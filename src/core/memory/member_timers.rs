@@ -118,6 +118,7 @@ impl MemberTimers {
             crash_loop_at: self.crash_loop.as_ref().and_then(CrashLoop::at),
             no_progress_since: stalled_since.or(self.refused_since),
             starts: self.starts.seen.clone(),
+            role: own.role,
             defragmenting: observations.defragmenting,
             metadata_drift: observed.metadata_drift.clone(),
         };

@@ -203,6 +203,9 @@ impl MemberReconciler {
         if self.memory.observe(&s.facts.member, s.facts.pod.present()) {
             self.writes.backoff.start_over();
         }
+        if !self.writes.is_in_flight() {
+            self.has_news |= self.memory.set_role(s.recovery);
+        }
         self.record_refusals(now);
         let is_large =
             s.facts.pvc.present().is_some_and(|pvc| pvc.requested >= s.facts.member.blueprint.size);
@@ -362,10 +365,12 @@ impl MemberReconciler {
                     return None;
                 }
             }
-            Write::Action(MemberAction::CreatePod { .. } | MemberAction::CreateRecoveryPod { .. })
-                if is_done =>
-            {
-                self.memory.pod_created(now);
+            Write::Action(MemberAction::CreatePod { .. } | MemberAction::CreateRecoveryPod { .. }) => {
+                match result {
+                    Ok(Outcome::Done) => self.memory.pod_created(now),
+                    Err(ApiFailure::Ambiguous(_)) => self.memory.doubt_pod(now),
+                    Ok(Outcome::Outdated) | Err(_) => {}
+                }
             }
             _ => {}
         }

@@ -9,7 +9,11 @@ use crate::{
     running::time_to_load,
     situation::{ClusterSituation, MemberFacts},
     termination_message::is_volume_full,
-    topics::{recovery::expiry, resources::pdb, window},
+    topics::{
+        recovery::{expiry, fencing},
+        resources::pdb,
+        window,
+    },
     view::{PodView, PvcView},
     volume::provisioning_left,
 };
@@ -27,9 +31,16 @@ fn waiting(s: &ClusterSituation) -> impl Iterator<Item = (&MemberFacts, &PodView
     })
 }
 
-/// The time until a member or its restart counts as stuck, or until an evacuation, a rollout or an expiry is due. No watch event marks that moment.
+/// The time until a member or its restart counts as stuck, or until an evacuation, a rollout, an expiry or a fence is due. No
+/// watch event marks that moment.
 pub fn stuck_in(s: &ClusterSituation) -> Option<Duration> {
-    let others = [pdb::reported_in(s), placement::due_in(s), window::opens_in(s), expiry::due_in(s)];
+    let others = [
+        pdb::reported_in(s),
+        placement::due_in(s),
+        window::opens_in(s),
+        expiry::due_in(s),
+        fencing::due_in(s),
+    ];
     waiting(s)
         .filter_map(|(_, _, waited)| STUCK_AFTER.checked_sub(waited))
         .chain(s.members.iter().chain(s.staged.as_deref()).filter_map(|m| provisioning_left(m, s.now)))

@@ -24,6 +24,7 @@ use sim::{
     defrags::DEFRAGS,
     disasters::DISASTERS,
     edits::EDITS,
+    fences::{self, FENCES},
     history::HISTORY,
     nodes::NODES,
     outages::OUTAGES,
@@ -64,6 +65,13 @@ fn a_restore_replaces_only_the_data_that_it_names_and_never_runs_beside_it() {
     let others = ["a new cluster", "stopped first", "a volume is emptied", "the way out"];
     let crashes = ["StageMember", "RecordRestore"];
     family.passes(&hits(&[("restore", &stages), ("restore", &others), ("crash in a write", &crashes)]));
+}
+
+#[test]
+fn no_pod_appears_behind_a_fence() {
+    let family = Family { first: FENCES.start, one_in: 20, enough: 1_000, percent_converging: 80 };
+    let (phases, creates) = (&fences::PHASES, ["is slow", "lands late"]);
+    family.passes(&hits(&[("crash in a phase", phases), ("second operator", phases), ("create", &creates)]));
 }
 
 #[test]

@@ -123,13 +123,12 @@ impl Kubernetes {
                 }
                 let recovery =
                     self.stored_cluster(&key.cluster).and_then(|c| c.status.as_ref()?.recovery.clone());
-                let lenient = recovery.filter(|recovery| quorum_loss::allows_old_revision(&recovery.request));
-                let raise = match lenient.map(|recovery| recovery.revision_not_raised) {
-                    None => resources::RaiseRevision::Required,
-                    Some(None) => resources::RaiseRevision::IfPossible,
-                    Some(Some(_)) => resources::RaiseRevision::No,
-                };
-                let pod = resources::recovery_pod(&member, &self.0.settings, &instruction, raise)
+                let keeps_revision = recovery.is_some_and(|recovery| {
+                    let cannot_raise =
+                        recovery.revision_not_raised.is_some() || self.0.settings.operator_image.is_none();
+                    cannot_raise && quorum_loss::allows_old_revision(&recovery.request)
+                });
+                let pod = resources::recovery_pod(&member, &self.0.settings, &instruction, keeps_revision)
                     .map_err(build_failure)?;
                 self.create_pod(key, &self.with_own_secrets(key, &member, pod)).await
             }

@@ -281,7 +281,9 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let container =
         containers.find(|c| [names::CONTAINER, names::RESTORE_CONTAINER].contains(&c.name.as_str()));
     let phase = status.phase.as_deref();
-    let policy = object.spec.as_ref().and_then(|s| s.restart_policy.as_deref());
+    // The kubelet restarts all of the operator's other Pods, and the policy is immutable.
+    let is_recovery = object.spec.as_ref().and_then(|s| s.restart_policy.as_deref()) == Some("Never");
+    let recovers_with_agent = is_recovery && recovery::has_agent(object);
     let restore = match phase {
         _ if !resources::is_restore(object) => None,
         _ if helper_pod::succeeded(object) => {
@@ -313,7 +315,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     });
     // A restore or a recovery needs no sidecar once it has begun.
     let has_begun = container.and_then(|c| c.state.as_ref()).is_some_and(|state| state.waiting.is_none());
-    let needs_sidecars = !has_begun || (restore.is_none() && policy != Some("Never"));
+    let needs_sidecars = !has_begun || (restore.is_none() && !is_recovery);
     let injected = injected_trouble(object).filter(|_| {
         needs_sidecars && of_ours.as_ref().is_none_or(|ours| may_follow_from_injected(ours, owner))
     });
@@ -327,13 +329,14 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         deleting: object.metadata.deletion_timestamp.is_some(),
         ended: matches!(phase, Some("Failed" | "Succeeded"))
             || matches!(restore, Some(Restore::Done(_)))
+            || (recovers_with_agent && helper_pod::last_termination(object).is_some())
             || never_starts,
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
         nominated: status.nominated_node_name.as_ref().is_some_and(|name| !name.is_empty()),
         zone: object.labels().get(labels::ZONE).cloned(),
-        started: container.and_then(|c| c.started).unwrap_or(false),
-        ready: is_ready(object) && restore.is_none(),
+        started: container.is_some_and(|c| c.started == Some(true)) && !recovers_with_agent,
+        ready: is_ready(object) && restore.is_none() && !recovers_with_agent,
         gated: pods::is_gated(object),
         awaits_injected: unready_injected(object)
             .find(|c| is_running(c) || injected.is_some())
@@ -360,11 +363,13 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         last_exit: container.and_then(last_exit),
         data_dir: resources::data_dir(object),
         quota: resources::flags::quota(object),
-        // The kubelet restarts all of the operator's other Pods, and the policy is immutable.
-        is_recovery: policy == Some("Never"),
-        revision_not_raised: (policy == Some("Never"))
-            .then(|| recovery::revision_not_raised(object))
-            .flatten(),
+        is_recovery,
+        has_rewritten: if recovers_with_agent {
+            helper_pod::succeeded(object)
+        } else {
+            is_recovery && is_ready(object)
+        },
+        revision_not_raised: is_recovery.then(|| recovery::revision_not_raised(object)).flatten(),
         restoring_since: (container.filter(|_| restore.is_some()))
             .and_then(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref())
             .map(from_api),

@@ -8,38 +8,44 @@ use etcd_operator_core::{
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::convert::{
+    helper_pod::last_termination,
     pod_status::trouble,
     time::{from_api, to_api},
 };
 
+/// Whether the agent runs etcd in this Pod of a recovery.
+pub(super) fn has_agent(pod: &Pod) -> bool {
+    let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    // An earlier release ran the agent as a further init container, and then etcd.
+    let mut own = init.filter(|c| names::is_own_container(&c.name));
+    own.next_back().is_some_and(|c| c.name == names::INSTALL_CONTAINER)
+}
+
 /// Why this Pod of a recovery does not raise the revision.
-pub(crate) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
-    if !pod.spec.as_ref()?.init_containers.iter().flatten().any(|c| c.name == names::REVISION_CONTAINER) {
+pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
+    if !pod.spec.as_ref()?.init_containers.iter().flatten().any(|c| c.name == names::INSTALL_CONTAINER) {
         return Some(NotRaised::Skipped(
             "the operator does not know its own image (--operator-image)".to_owned(),
         ));
     }
-    let all = pod.status.as_ref()?.init_container_statuses.as_deref()?;
-    let [install, raise] =
-        [names::INSTALL_CONTAINER, names::REVISION_CONTAINER].map(|name| all.iter().find(|c| c.name == name));
-    let end = raise.and_then(|raise| raise.state.as_ref()?.terminated.as_ref());
-    let said = end.and_then(|end| end.message.clone()).filter(|why| !why.is_empty());
-    match (trouble(pod, install), trouble(pod, raise)) {
-        (
-            Some(
-                PodFailure::ImagePull(why)
-                | PodFailure::ImageNotFound(why)
-                | PodFailure::CannotStart(why)
-                | PodFailure::Misconfigured(why),
-            ),
-            _,
-        ) => Some(NotRaised::Blocked(why)),
-        (Some(PodFailure::CrashLooping(_)), _) | (_, Some(PodFailure::CrashLooping(_))) => Some(
-            NotRaised::Blocked(said.unwrap_or_else(|| "the operator's init container failed".to_owned())),
-        ),
-        _ if end?.exit_code == 0 => said.map(NotRaised::Skipped),
-        _ => said.map(NotRaised::Blocked),
-    }
+    let all = pod.status.as_ref()?.init_container_statuses.as_deref().unwrap_or_default();
+    let why = match trouble(pod, all.iter().find(|c| c.name == names::INSTALL_CONTAINER)) {
+        Some(
+            PodFailure::ImagePull(why)
+            | PodFailure::ImageNotFound(why)
+            | PodFailure::CannotStart(why)
+            | PodFailure::Misconfigured(why),
+        ) => why,
+        Some(PodFailure::CrashLooping(_)) => "the operator's init container failed".to_owned(),
+        _ => {
+            let end = last_termination(pod).filter(|end| end.exit_code != 0 && has_agent(pod))?;
+            // The next Pod may get more memory.
+            let is_own_failure = end.reason.as_deref() != Some("OOMKilled");
+            let said = end.message.clone().filter(|why| !why.is_empty());
+            said.or_else(|| is_own_failure.then(|| "the operator's agent failed".to_owned()))?
+        }
+    };
+    Some(NotRaised::Blocked(why))
 }
 
 /// What the status records.

@@ -16,7 +16,7 @@ use k8s_openapi::{
 };
 
 use super::{
-    BuildError, Owner, RaiseRevision, address, agent,
+    BuildError, Owner, address, agent,
     flags::{self, CLIENT_TLS_DIR, CRL_DIR, CRL_FLAG, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     pod_defaults::{PodSettings, resources},
     pre_stop,
@@ -59,7 +59,7 @@ pub fn pod(
 
 /// The Pod in which the survivor of a recovery runs once. The kubelet never restarts it, because each start with
 /// `--force-new-cluster` would drop the members that have joined since. It has the member's name, so that no other Pod of
-/// the member can exist. Init containers raise the revision first.
+/// the member can exist. Unless `keeps_revision`, the agent runs etcd and raises the revision.
 ///
 /// # Errors
 /// See [`pod`].
@@ -67,15 +67,14 @@ pub fn recovery_pod(
     member: &EtcdMember,
     settings: &PodSettings,
     instruction: &JoinInstruction,
-    raise: RaiseRevision,
+    keeps_revision: bool,
 ) -> Result<Pod, BuildError> {
     let mut pod = build(member, settings, instruction, flags::recovery_args(member)?)?;
     if let Some(spec) = &mut pod.spec {
         spec.restart_policy = Some("Never".to_owned());
-        match (&settings.operator_image, raise) {
-            (None, RaiseRevision::Required) => return Err(BuildError::NoOperatorImage),
-            (None, _) | (_, RaiseRevision::No) => {}
-            (Some(image), _) => agent::recovery::raise_revision(spec, image, raise),
+        if !keeps_revision {
+            let image = settings.operator_image.as_deref().ok_or(BuildError::NoOperatorImage)?;
+            agent::recovery::raise_revision(spec, image);
         }
     }
     Ok(evictable(pod, member))

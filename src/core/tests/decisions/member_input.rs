@@ -31,7 +31,7 @@ impl Pair {
     fn new() -> Self {
         let s = healthy(3);
         let (memory, own) = (remembered(&s), &s.members[0].member);
-        let member = MemberReconciler::new(own.name.clone(), memory.member_memory(&own.uid));
+        let member = MemberReconciler::new(own.name.clone(), memory.member_memory(&own.uid, NOW));
         let mut pair =
             Self { memory, cached: observed(&s), feed: MemberFeed::default(), member, uid: own.uid.clone() };
         pair.member.on_probed("pod0".into(), 0, s.members[0].probe.clone(), None, NOW);

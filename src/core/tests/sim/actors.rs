@@ -63,6 +63,8 @@ pub(crate) struct MemberActor {
     signals: u64,
     reconciler: MemberReconciler,
     pending: Option<Pending>,
+    /// When that call ends, if it is a slow create of a Pod.
+    slow_until: Option<Time>,
     /// Whether the last decision waited for the metrics, and when they were last read.
     awaited: bool,
     read: Time,
@@ -422,7 +424,7 @@ impl Operator {
     }
 
     /// The members that have an actor.
-    pub(crate) fn actors(&mut self) -> Vec<M> {
+    pub(crate) fn actors(&mut self, now: Time) -> Vec<M> {
         let all = self.cache.members.iter().flatten().filter(|o| o.owned && self.guard.is_some());
         let all: Vec<_> = all.collect();
         self.actors.retain(|m, a| all.iter().any(|o| o.m == *m && o.view.uid == a.uid));
@@ -434,9 +436,10 @@ impl Operator {
                 signals: 0,
                 reconciler: MemberReconciler::new(
                     o.view.name.clone(),
-                    self.memory.member_memory(&o.view.uid),
+                    self.memory.member_memory(&o.view.uid, now),
                 ),
                 pending: None,
+                slow_until: None,
                 awaited: false,
                 read: Time(0),
             });
@@ -486,9 +489,15 @@ impl Operator {
     /// One step of a member's actor. Returns whether it did anything, or is about to.
     pub(crate) fn act_member(&mut self, w: &mut World, m: M) -> bool {
         let Some(actor) = self.actors.get_mut(&m) else { return false };
+        if let Some(Pending::Write(call)) = &actor.pending
+            && *actor.slow_until.get_or_insert_with(|| w.end_of_create(call)) > w.now
+        {
+            return true;
+        }
+        actor.slow_until = None;
         match actor.pending.take() {
             Some(Pending::Write(call)) => {
-                let result = self.write(w, &call);
+                let result = w.lose_answer(&call).unwrap_or_else(|| self.write(w, &call));
                 self.actors.entry(m).and_modify(|actor| _ = actor.reconciler.on_written(&result, w.now));
                 self.report(w, m);
                 return result.is_ok();

@@ -4,7 +4,7 @@
 //!
 //! Reading order: [`kube`], [`calls`], [`writes`], [`etcd`] and [`raft`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
 //! decisions are made, and on which view), [`faults`] and [`disasters`] (what goes wrong), [`certificates`] (TLS),
-//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`defrags`], [`history`], [`nodes`] and [`edits`] (schedules
+//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`fences`], [`defrags`], [`history`], [`nodes`] and [`edits`] (schedules
 //! with invariants of their own; the last has [`load`], [`links`], [`slow`], [`outages`] and the [`yardstick`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
 //! [`story`] and [`scenarios`] (readable traces).
 //!
@@ -23,6 +23,7 @@ pub(crate) mod edits;
 pub(crate) mod etcd;
 mod exhaustive;
 pub(crate) mod faults;
+pub(crate) mod fences;
 pub(crate) mod guard;
 pub(crate) mod history;
 pub(crate) mod kube;

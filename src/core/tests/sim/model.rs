@@ -236,7 +236,9 @@ impl Reconcile {
         let mut voters: Vec<usize> = (0..MEMBERS).filter(|n| self.roles[*n] == Role::Voter).collect();
         match call {
             Call::Add(_) if self.roles.contains(&Role::Learner) => return Some("a second learner"),
-            Call::Promote(_) if !up[JOINER] || !self.really => {
+            Call::Promote(_)
+                if !up[JOINER] || (!self.really && quorum(voters.len() + 1) > quorum(voters.len())) =>
+            {
                 return Some("a promotion of a member that does not answer");
             }
             Call::Promote(_) => voters.push(JOINER),

@@ -28,6 +28,10 @@ pub(crate) enum Mutant {
     RestoredSeedIsNew,
     /// A restore in place does not wait for the snapshot of the present data.
     StopsBeforeSaved,
+    /// Members count as fenced before their actors say so. This and the next have the schedules with fences.
+    FenceSkipped,
+    /// The create of a Pod with an unknown outcome is not waited for.
+    LateCreateIgnored,
     /// A member is defragmented while a voter does not serve. This and the next have the schedules with defragmentation.
     DefragAnyTime,
     /// The leader is defragmented without a transfer.
@@ -400,6 +404,15 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
                 .for_each(|state| *state = SnapshotState::Stored);
             status::report(&s)
         }
+        Some(Mutant::FenceSkipped) => {
+            let mut s = s.clone();
+            let is_fencing = s.cluster.recorded.recovery.as_ref().is_none_or(|r| r.phase == Phase::Fencing);
+            s.members.iter_mut().filter(|_| is_fencing).for_each(|m| m.role = Some(RecoveryRole::Fenced));
+            status::report(&s)
+        }
+        Some(Mutant::LateCreateIgnored) => {
+            status::report(&ClusterSituation { pods_in_doubt_until: Time(0), ..s.clone() })
+        }
         Some(Mutant::QuotaBelowData) => status::report(&without_data(s)),
         Some(Mutant::OutdatedSizes) => {
             status::report(&ClusterSituation { sizes_outdated: false, ..s.clone() })
@@ -455,13 +468,12 @@ fn call_silence_death(facts: &mut MemberFacts) {
     }
 }
 
-/// Nobody has a Pod but the survivor of the recovery, which began long ago.
+/// Nobody has a Pod but the survivor of the recovery, and nobody gets one.
 fn others_gone(s: &ClusterSituation) -> ClusterSituation {
-    let mut s = s.clone();
-    if let Some(r) = &mut s.cluster.recorded.recovery {
-        r.begun = Time(0);
+    let mut s = ClusterSituation { pods_in_doubt_until: Time(0), ..s.clone() };
+    if let Some(r) = &s.cluster.recorded.recovery {
         for m in s.members.iter_mut().filter(|m| m.member.name != r.survivor) {
-            m.pod = Presence::Absent;
+            (m.pod, m.role) = (Presence::Absent, Some(RecoveryRole::Fenced));
         }
     }
     s

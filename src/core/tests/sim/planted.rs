@@ -5,6 +5,7 @@ use super::{
     defrags::DEFRAGS,
     disasters::DISASTERS,
     edits::EDITS,
+    fences::FENCES,
     mutants::Mutant,
     restores::RESTORES,
     rotations::ROTATIONS,
@@ -98,6 +99,15 @@ const IN_RESTORES: Planted = Planted {
     ],
 };
 
+const IN_FENCES: Planted = Planted {
+    first: FENCES.start,
+    within: 1_000,
+    faults: &[
+        (Mutant::FenceSkipped, 0, "behind the fence"),
+        (Mutant::LateCreateIgnored, 0, "behind the fence"),
+    ],
+};
+
 const IN_DEFRAGS: Planted = Planted {
     first: DEFRAGS.start,
     within: 1_000,
@@ -128,8 +138,17 @@ const IN_DISASTERS: Planted = Planted {
 /// The fault that `SIM_MUTANT` names.
 pub(crate) fn chosen() -> Option<Mutant> {
     let name = std::env::var("SIM_MUTANT").ok().filter(|name| !name.is_empty())?;
-    let families =
-        [IN_GENERAL, IN_EDITS, IN_SLOW, IN_RESTORES, IN_DEFRAGS, IN_TLS, IN_ROTATIONS, IN_DISASTERS];
+    let families = [
+        IN_GENERAL,
+        IN_EDITS,
+        IN_SLOW,
+        IN_RESTORES,
+        IN_FENCES,
+        IN_DEFRAGS,
+        IN_TLS,
+        IN_ROTATIONS,
+        IN_DISASTERS,
+    ];
     let mut all = families.iter().flat_map(|family| family.faults).map(|(mutant, ..)| *mutant);
     Some(all.find(|mutant| name == format!("{mutant:?}")).expect("SIM_MUTANT names a planted fault"))
 }
@@ -176,6 +195,11 @@ fn planted_faults_that_keep_a_good_edit_from_arriving_are_caught() {
 fn planted_faults_in_restores_and_defragmentation_are_caught() {
     IN_RESTORES.assert_caught();
     IN_DEFRAGS.assert_caught();
+}
+
+#[test]
+fn an_operator_that_skips_the_fence_is_caught() {
+    IN_FENCES.assert_caught();
 }
 
 #[test]

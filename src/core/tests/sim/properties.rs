@@ -13,7 +13,6 @@ use etcd_operator_core::{
     situation::MemberFacts,
     spec::Blueprint,
     time::{Time, timeouts},
-    topics::recovery::quorum_loss::ALONE,
     view::{Owned, PdbState, ServiceKind},
 };
 
@@ -320,12 +319,13 @@ impl World {
                 }
             }
             Call::Promote(id) => {
-                let steady = truth.healthy.contains(id)
-                    && truth.second.as_ref().is_some_and(|(at, healthy)| {
-                        healthy.contains(id) && at.since(truth.probed) >= MIN_PROBE_GAP
-                    });
-                if !steady {
-                    return self.violated(|| format!("{id} is promoted without having answered twice"));
+                let is_steady = truth.second.as_ref().is_some_and(|(at, healthy)| {
+                    healthy.contains(id) && at.since(truth.probed) >= MIN_PROBE_GAP
+                });
+                let raises_quorum = quorum(voters.len() + 1) > quorum(voters.len());
+                if !truth.healthy.contains(id) || (raises_quorum && !is_steady) {
+                    return self
+                        .violated(|| format!("{id} is promoted without having answered often enough"));
                 }
                 voters.push(*id);
             }
@@ -517,15 +517,8 @@ impl World {
             let left = self.server.members.len() + self.server.pods.len() + pvcs;
             return (left > 0).then(|| format!("the cluster is gone and {left} objects are left"));
         };
-        if cluster
-            .view
-            .recorded
-            .recovery
-            .as_ref()
-            .and_then(|r| r.ended)
-            .is_some_and(|at| self.now.since(at) <= 2 * ALONE)
-        {
-            return Some("the survivor of a recovery is still left alone".into());
+        if self.active_recovery().is_some() {
+            return Some("the recovery is not over".into());
         }
         if self.restore_is_open() {
             return Some(format!("the restore is at {:?}", cluster.view.recorded.in_place));

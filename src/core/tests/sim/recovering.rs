@@ -18,7 +18,7 @@ use super::{
 pub(crate) type RecoveryState = (Option<(String, Phase)>, Option<String>);
 
 impl World {
-    fn recovery(&self) -> Option<&Recovery> {
+    pub(crate) fn recovery(&self) -> Option<&Recovery> {
         self.server.cluster.as_ref()?.view.recorded.recovery.as_ref()
     }
 
@@ -38,7 +38,7 @@ impl World {
         self.recover_from(m, force);
     }
 
-    fn recover_from(&mut self, m: M, force: bool) {
+    pub(crate) fn recover_from(&mut self, m: M, force: bool) {
         let again = self.server.new_version();
         let request = format!("m{m} {}again-{again}", if force { "force " } else { "" });
         self.log(|| format!("user: recover-from {request}"));
@@ -123,11 +123,15 @@ impl World {
         true
     }
 
-    /// A status is about to be written. No recovery is taken up while a kubelet sees a quorum, as far as the operator is shown.
+    /// A status is about to be written. No recovery is taken up while a kubelet sees a quorum, as far as the operator is shown,
+    /// unless that member says that it has no leader.
     pub(crate) fn check_taken_up(&mut self, s: &ClusterSituation, next: &ClusterRecord) {
         let request = |r: &ClusterRecord| r.recovery.as_ref().map(|r| r.request.clone());
         let taken_up = request(next).is_some() && request(next) != request(&s.cluster.recorded);
-        let ready = |m: &&MemberFacts| m.pod.present().is_some_and(|pod| pod.ready && !pod.is_recovery);
+        let ready = |m: &&MemberFacts| {
+            m.pod.present().is_some_and(|pod| pod.ready && !pod.is_recovery)
+                && m.probe.status().is_none_or(|status| status.leader.is_some())
+        };
         if let Some(m) = s.members.iter().find(ready).filter(|_| taken_up) {
             self.violated(|| format!("a recovery is taken up while Pod {} is Ready", m.member.name));
         }

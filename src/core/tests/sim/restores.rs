@@ -104,7 +104,7 @@ impl ClusterObj {
 }
 
 impl World {
-    fn in_place(&self) -> Option<&InPlace> {
+    pub(crate) fn in_place(&self) -> Option<&InPlace> {
         self.server.cluster.as_ref()?.view.recorded.in_place.as_deref()
     }
 
@@ -128,7 +128,7 @@ impl World {
 
     /// The part of users in a step. A restore needs more calm than other schedules have, or no fault would meet its later stages.
     pub(crate) fn restore(&mut self) {
-        if self.restores.is_none() {
+        if self.restores.is_none() || self.fences.is_some() {
             return;
         }
         match self.chance.below(200) {
@@ -167,7 +167,7 @@ impl World {
         self.server.edit_cluster(|c| c.view.in_place = Some(Box::new(request)));
     }
 
-    fn withdraw(&mut self) {
+    pub(crate) fn withdraw(&mut self) {
         self.log(|| "user: removes restoreInPlace".into());
         self.server.edit_cluster(|c| c.view.in_place = None);
     }

@@ -7,6 +7,7 @@ use super::{
     disasters::{DISASTERS, Disasters},
     edits::EDITS,
     faults::Profile,
+    fences::{FENCES, Fences},
     history::{Clients, HISTORY},
     kube::Server,
     maintenance::{Calendar, EVACUATE_AFTER},
@@ -99,6 +100,13 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         }
         (w.fair, w.restores) = (false, Some(Restores::new(seed % 11 < 2)));
     }
+    if FENCES.contains(&seed) {
+        w.server = Server::new([3, 3, 5, 2, 3][seed as usize % 5], false);
+        (profile.calm, w.lost_node_after, w.tempts) = (true, None, None);
+        fair(&mut w);
+        (w.fair, w.fences) = (false, Some(Fences::default()));
+        w.restores = seed.is_multiple_of(2).then(|| Restores::new(false));
+    }
     if DEFRAGS.contains(&seed) || HISTORY.contains(&seed) {
         w.server = Server::new([1, 2, 3, 3, 3, 3, 5][seed as usize % 7], seed % 11 == 5);
         (profile.by_hand, profile.end_of_cluster) = (false, false);
@@ -151,6 +159,7 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         w.disaster();
         w.rotate();
         w.restore();
+        w.fence();
         w.fragment();
         w.write_history();
         w.edit();
@@ -277,7 +286,7 @@ fn operator(w: &mut World) {
                 }
             }
             _ => {
-                let all = op.actors();
+                let all = op.actors(w.now);
                 let Some(m) = w.chance.pick(&all) else { return };
                 if w.chance.percent(60) {
                     op.probe_member(w, m);
@@ -325,7 +334,7 @@ fn world(w: &mut World) {
 }
 
 /// The operator's process ends, perhaps in the middle of an effect that still lands.
-fn crash(w: &mut World) {
+pub(crate) fn crash(w: &mut World) {
     let Some(op) = w.operator.take() else { return };
     w.log(|| "operator: its process ends".into());
     w.age();
@@ -383,7 +392,7 @@ pub(crate) fn round(w: &mut World) -> bool {
             }
         }
         moved |= op.maintain(w);
-        for m in op.actors() {
+        for m in op.actors(w.now) {
             // Who was granted a restart does not use it at once.
             if w.tempts == Some(Mutant::GrantLost) && w.chance.percent(50) {
                 // An actor that is kept from its turn does not stand still.

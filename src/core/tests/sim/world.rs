@@ -26,6 +26,7 @@ use super::{
     disasters::Disasters,
     etcd::{Boot, Etcd, Landed, Process},
     faults::ENDED,
+    fences::Fences,
     kube::{CRASHES, M, PodObj, Server, former_member},
     load::Load,
     maintenance::Calendar,
@@ -149,6 +150,8 @@ pub(crate) struct World {
     pub(crate) rotations: Option<Rotations>,
     /// In schedules that restore snapshots.
     pub(crate) restores: Option<Restores>,
+    /// In schedules in which Pods are created beside a fence.
+    pub(crate) fences: Option<Fences>,
     /// In schedules that defragment.
     pub(crate) defrags: Option<Defrags>,
     pub(crate) clients: Option<super::history::Clients>,
@@ -213,6 +216,7 @@ impl World {
             disasters: None,
             rotations: None,
             restores: None,
+            fences: None,
             defrags: None,
             clients: None,
             load: None,
@@ -291,6 +295,7 @@ impl World {
         }
         if done {
             self.after_write(call);
+            self.check_fence(call);
             self.note_recovery(recovery);
             self.check_restore(call, cluster.as_deref());
             self.tell_rollout(call, cluster.as_deref());
@@ -475,6 +480,13 @@ impl World {
             self.server.pods.retain(|p| p.m != m);
             return true;
         }
+        // The agent stops etcd and exits. The Pods of other members have no agent, so etcd keeps running in them.
+        let runs = self.etcd.processes.iter().any(|p| p.pod == pod.view.uid);
+        if pod.view.is_recovery && runs && m.is_multiple_of(2) {
+            self.kill(&pod.view.uid);
+            self.server.edit_pod(m, |p| (p.view.ended, p.view.has_rewritten) = (true, true));
+            return true;
+        }
         if self.reports(&pod) {
             return true;
         }
@@ -512,7 +524,7 @@ impl World {
         if pod.view.restore.is_some() {
             return self.run_restore(&pod);
         }
-        if self.etcd.processes.iter().any(|p| p.pod == pod.view.uid) {
+        if runs {
             // A fault may have reported a failure of a container that runs.
             let is_misreported =
                 self.fair && pod.view.trouble.is_some() && pod.view.awaits_injected.is_none();
@@ -541,7 +553,9 @@ impl World {
         let served = process.is_some_and(|p| self.etcd.has_quorum(p.instance) && !p.apart);
         let ready = served && pod.view.started && !pod.view.ended;
         if ready != pod.view.ready {
-            self.server.edit_pod(pod.m, |p| p.view.ready = ready);
+            self.server.edit_pod(pod.m, |p| {
+                (p.view.ready, p.view.has_rewritten) = (ready, ready && p.view.is_recovery)
+            });
         }
         ready != pod.view.ready
     }

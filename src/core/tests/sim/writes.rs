@@ -274,6 +274,7 @@ impl Server {
                     quota: Some(blueprint.quota),
                     restarts: 0,
                     is_recovery: false,
+                    has_rewritten: false,
                     revision_not_raised: None,
                     restoring_since: None,
                     last_exit: None,

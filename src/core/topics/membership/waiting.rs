@@ -9,7 +9,7 @@ use crate::{
     evidence::{crowding, placement, volume_drift::needs_another_volume},
     lost::lost_volume,
     reason::Reason,
-    record::Recovery,
+    record::{Phase, Recovery, RestoreStage},
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::drift,
     view::PodFailure,
@@ -30,11 +30,26 @@ fn allowed(s: &ClusterSituation) -> usize {
         Some(PodFailure::Unschedulable(_)) => s.is_voter(m) || m.is_stalled(),
         _ => m.refused.is_some(),
     };
+    let wanted = s.wanted().unwrap_or(0);
     let recovers = s.cluster.recorded.recovery.as_ref().is_some_and(Recovery::is_under_way);
+    if let Some(first) = first_of_new_cluster(s) {
+        return if lacks_room(first) { 0 } else { wanted.saturating_sub(1) };
+    }
     if recovers || s.staged.is_some() || s.members.is_empty() || s.members.iter().any(lacks_room) {
         return 0;
     }
-    (s.wanted().unwrap_or(0) + usize::from(evacuates(s))).saturating_sub(s.staying().count())
+    let members = s.staying().filter(|m| !s.is_replaced(&m.member.name)).count();
+    (wanted + usize::from(evacuates(s))).saturating_sub(members)
+}
+
+/// The survivor of a recovery or the first member of a restore in place, while it starts to serve. The old Pods are gone by then.
+fn first_of_new_cluster(s: &ClusterSituation) -> Option<&MemberFacts> {
+    let recorded = &s.cluster.recorded;
+    if let Some(staged) = &s.staged {
+        let starts = recorded.in_place.as_ref().is_some_and(|r| r.stage == RestoreStage::Starting);
+        return (starts && !staged.member.restores).then_some(staged);
+    }
+    s.member(&recorded.recovery.as_ref().filter(|r| r.phase == Phase::Returning)?.survivor)
 }
 
 fn evacuates(s: &ClusterSituation) -> bool {
@@ -69,7 +84,6 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// Creates a waiting member behind one that has its Pod. A restored seed may still change the target.
 pub(crate) fn prepare(s: &ClusterSituation, next: &ClusterDecision) -> Option<ClusterDecision> {
     let joins = match s.is_formed() {
-        true if matches!(next, ClusterDecision::Halt { .. }) => false,
         true => (*next == ClusterDecision::Wait(Wait::MemberJoining) || evacuates(s)) && s.has_quorum(),
         false => {
             *next == ClusterDecision::Wait(Wait::WaitingForSeed)
@@ -77,7 +91,14 @@ pub(crate) fn prepare(s: &ClusterSituation, next: &ClusterDecision) -> Option<Cl
                 && !s.cluster.restores
         }
     };
-    let is_due = joins && s.staying().all(|m| m.pod.present().is_some() || placement::is_retired(s, m));
+    let is_due = match first_of_new_cluster(s) {
+        _ if matches!(next, ClusterDecision::Halt { .. }) => false,
+        Some(first) => first
+            .pod
+            .present()
+            .is_some_and(|pod| pod.node.is_some() && !pod.is_recovery && pod.restore.is_none()),
+        None => joins && s.staying().all(|m| m.pod.present().is_some() || placement::is_retired(s, m)),
+    };
     (is_due && s.waiting.len() < allowed(s)).then(|| unless_held(s, ClusterAction::PrepareMember))?
 }
 

@@ -1,6 +1,6 @@
 //! Recovery from permanent quorum loss, from one member that the user names: the survivor.
 //!
-//! The survivor starts once with `--force-new-cluster`, which makes it the only member of a cluster with the same ID. Writes
+//! The survivor starts with `--force-new-cluster`, which makes it the only member of a cluster with the same ID. Writes
 //! that it had not committed are lost, even if other members have them. So only a user can request a recovery, and each
 //! request acts at most once. Before the flag is set, every other member is fenced: its Pod is gone, no new Pod is created,
 //! its EtcdMember is being deleted, and its PVC is marked as left behind. Two halves with one cluster ID could not be told
@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use crate::{
-    action::{ClusterDecision, MemberAction, MemberDecision, Wait, delete, delete_pod, wait},
+    action::{ClusterDecision, MemberAction, MemberDecision, Wait, delete, kill_pod, wait},
     etcd::Probe,
     former::{AdoptionBlocker, FormerMember},
     ids::MemberName,
@@ -27,7 +27,10 @@ use crate::{
             pause::resume,
             removal_check::departure,
         },
-        recovery::expiry::{self, Progress},
+        recovery::{
+            expiry::{self, Progress},
+            fencing,
+        },
         resources::storage::volume,
         rollout::plan,
     },
@@ -44,13 +47,8 @@ pub const SAFE_3_6: EtcdVersion = EtcdVersion::new(3, 6, 6);
 /// Maximum length of a request: a member's name and a few words. It is kept in the status.
 pub const LONGEST_REQUEST: usize = 200;
 
-/// Minimum time between fencing the other members and starting with `--force-new-cluster`. It covers a Pod create that
-/// a previous operator process may still have in flight: one call to write the status that fences, one for the create.
-pub const FENCING: Duration = timeouts::API_CALL.saturating_mul(2);
-
-/// How long no member joins the survivor once it serves. A previous operator process may still have the create of the
-/// recovery Pod in flight, and etcd in that Pod would drop a member that has joined.
-pub const ALONE: Duration = timeouts::API_CALL;
+/// How long the other members' Pods may take to go before the request counts as blocked.
+const TERMINATION: Duration = Duration::from_secs(20);
 
 /// Word in a request that allows a recovery although another member may have more data.
 const FORCE: &str = "force";
@@ -122,10 +120,9 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<RecoveryRole> {
         return Some(RecoveryRole::Fenced);
     }
     let begun = pod.is_some_and(|pod| pod.is_recovery);
-    let fenced = others(s, r).all(|m| {
-        let stopped = !m.member.stays() && matches!(m.pod, Presence::Absent);
-        stopped && r.others.contains(&m.member.name) && !lacks_mark(m)
-    });
+    let is_given_up =
+        |m: &MemberFacts| !m.member.stays() && r.others.contains(&m.member.name) && !lacks_mark(m);
+    let fenced = others(s, r).all(is_given_up) && fencing::holds(s, others(s, r));
     match r.phase {
         Phase::Rewriting if begun || fenced => Some(RecoveryRole::ForcesNewCluster),
         // An earlier recovery may have made this member a cluster of its own, which would serve beside the real one.
@@ -154,10 +151,9 @@ fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
         None => m.refused.clone().filter(|_| counts(r.begun)),
         Some(pod) if !pod.ours || pod.deleting || !pod.is_recovery => None,
         Some(pod) => match &pod.revision_not_raised {
-            Some(NotRaised::Skipped(why)) => pod.ready.then(|| why.clone()),
-            Some(NotRaised::Blocked(why)) => counts(pod.created).then(|| why.clone()),
-            // etcd starts only after the agent has succeeded.
-            None if pod.started || pod.ready => return None,
+            Some(NotRaised::Skipped(why)) => pod.has_rewritten.then(|| why.clone()),
+            Some(NotRaised::Blocked(why)) => (pod.ended || counts(pod.created)).then(|| why.clone()),
+            None if pod.has_rewritten => return None,
             None => None,
         },
     };
@@ -166,12 +162,6 @@ fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
 
 /// The cluster's part of a recovery: the other EtcdMembers are deleted before the flag is set.
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
-    // A clock that was set back must not block the cluster for as long as it is behind.
-    let recent = |ended: Time| ended <= s.now && s.now.since(ended) < ALONE;
-    let over = |r: &Recovery| r.phase == Phase::Recovered && r.ended.is_some_and(recent);
-    if s.cluster.recorded.recovery.as_ref().is_some_and(over) {
-        return Some(ClusterDecision::Wait(Wait::InProgress));
-    }
     let r = active(s)?;
     let staying = others(s, r).find(|m| m.member.stays());
     Some(match staying {
@@ -199,15 +189,15 @@ fn act_in_role(s: &MemberSituation, role: RecoveryRole) -> MemberDecision {
         Presence::Unknown => wait(Reason::NotKnownYet),
         Presence::Present(pod) if !pod.ours => wait(Reason::ForeignObject),
         Presence::Present(pod) if pod.deleting => wait(Reason::PodTerminating),
-        // A blocked Pod stays even if it has ended, until the cluster's status has recorded the cause.
+        // A Pod that has ended stays until the cluster's status has recorded its success, or what blocks it.
         Presence::Present(pod)
             if role == RecoveryRole::ForcesNewCluster
                 && pod.is_recovery
-                && (!pod.ended || is_blocked(pod)) =>
+                && (!pod.ended || pod.has_rewritten || is_blocked(pod)) =>
         {
             wait(Reason::Recovering)
         }
-        Presence::Present(pod) => MemberDecision::Act(delete_pod(pod, Reason::Recovering)),
+        Presence::Present(pod) => MemberDecision::Act(kill_pod(pod, Reason::Recovering)),
         Presence::Absent if role == RecoveryRole::Fenced => wait(Reason::Recovering),
         // Not left to the repair of metadata, which backs off, and fails as a whole if a user's label is refused.
         Presence::Absent if role == RecoveryRole::MarksPvc => match s.facts.pvc.present() {
@@ -237,7 +227,7 @@ pub(crate) fn request(s: &ClusterSituation) -> Option<Request> {
     }
     let has_pods = |r| others(s, r).any(|m| !matches!(m.pod, Presence::Absent));
     let progress = || match begun {
-        Some(r) if has_pods(r) && s.now.since(r.begun) >= FENCING => Progress::Blocked(message(s, r)),
+        Some(r) if has_pods(r) && s.now.since(r.begun) >= TERMINATION => Progress::Blocked(message(s, r)),
         None if matches!(admit(s, request), RecoveryCheck::NotYet) => {
             Progress::Blocked("the operator cannot tell whether the members have a quorum".to_owned())
         }
@@ -296,25 +286,26 @@ fn advance(s: &ClusterSituation, mut r: Recovery) -> Recovery {
     match r.phase {
         // Quorum came back before any member was removed.
         Phase::Fencing if s.serving() > 0 || sees_quorum(s).is_some() => return cancelled(s, r),
-        Phase::Fencing if s.now.since(r.begun) < FENCING => {}
-        Phase::Fencing if others(s, &r).all(|m| matches!(m.pod, Presence::Absent)) => {
-            r.phase = Phase::Rewriting;
-        }
-        // A Ready survivor serves linearizable reads, which it can do alone only after the flag has taken effect.
+        Phase::Fencing if fencing::holds(s, others(s, &r)) => r.phase = Phase::Rewriting,
         Phase::Rewriting => {
             r.revision_not_raised = revision_not_raised(s, &r);
             let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
-            if pod.is_some_and(|pod| pod.ours && pod.is_recovery && pod.ready) {
+            if pod.is_some_and(|pod| pod.ours && pod.has_rewritten) {
                 r.phase = Phase::Returning;
             }
         }
-        Phase::Returning if serves_alone(s, &r) => {
+        Phase::Returning if serves_alone(s, &r) && !may_force_again(s, &r) => {
             r.phase = Phase::Recovered;
             r.ended = Some(s.now);
         }
         Phase::Fencing | Phase::Returning | Phase::Recovered | Phase::Cancelled => {}
     }
     r
+}
+
+/// Whether another recovery Pod may still appear. Its etcd would drop a member that has joined.
+fn may_force_again(s: &ClusterSituation, r: &Recovery) -> bool {
+    fencing::is_in_doubt(s) || s.member(&r.survivor).is_some_and(|m| m.role.is_some())
 }
 
 /// Whether the survivor serves and etcd lists no other member.
@@ -460,10 +451,15 @@ fn is_lost(m: &MemberFacts) -> bool {
 /// A member with a Ready Pod, which proves a quorum even if the operator cannot reach it: the readiness probe is a
 /// linearizable read. A recovery Pod does not count, because it is a quorum by itself. A member that the operator cannot
 /// reach is preferred.
+///
+/// The kubelet takes 15 s to notice a lost quorum. So a member that says that it has no leader counts only while the Ready Pods
+/// are a quorum, as in an election.
 fn sees_quorum(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let ready =
-        |m: &&MemberFacts| m.pod.present().is_some_and(|pod| pod.ours && pod.ready && !pod.is_recovery);
-    s.members.iter().filter(ready).max_by_key(|m| matches!(m.probe, Probe::Silent { .. }))
+    let is_ready =
+        |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.ours && pod.ready && !pod.is_recovery);
+    let has_no_leader = |m: &MemberFacts| m.probe.status().is_some_and(|status| status.leader.is_none());
+    let counts = |m: &&MemberFacts| is_ready(m) && (!has_no_leader(m) || s.is_quorum(is_ready));
+    s.members.iter().filter(counts).max_by_key(|m| matches!(m.probe, Probe::Silent { .. }))
 }
 
 /// Why another member may have more data than this one.
@@ -504,9 +500,7 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 .map(|m| m.member.name.as_str())
                 .collect();
             if there.is_empty() {
-                return format!(
-                    "recovery from member {name}: the other members are stopped. The next step starts within 20 s"
-                );
+                return format!("recovery from member {name}: the other members stop");
             }
             format!(
                 "recovery from member {name}: the other members stop. The operator waits until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",
@@ -521,32 +515,24 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                     "recovery from member {name}: the other PVCs are marked. The operator first marks PVC data-{other} as left behind. If that lasts, set the annotation etcd-operator.cozystack.io/left-behind=true on it"
                 );
             }
-            let has_started = pod.is_some_and(|pod| pod.started);
-            if let Some(why) =
-                r.revision_not_raised.as_ref().filter(|_| !allows_old_revision(&r.request) && !has_started)
-            {
+            if let Some(why) = r.revision_not_raised.as_ref().filter(|_| !allows_old_revision(&r.request)) {
                 return format!(
                     "recovery from member {name} waits, because the revision cannot be raised: {why}. The operator keeps trying. To continue without that step, run `kubectl etcd recover {} --from {name} --force --allow-old-revision`, and restart all clients that watch, or they may miss writes",
                     s.cluster.name
                 );
             }
-            let trouble = match pod.map(|pod| (&pod.trouble, pod.started && !pod.ready)) {
-                Some((Some(trouble), _)) => format!(". Pod {name}: {}", trouble.message()),
-                // An alarm lasts through the recovery, and with CORRUPT no member is Ready.
-                Some((None, true)) => format!(
-                    ". The Pod has started but is not Ready. If that lasts, check for an alarm: `kubectl etcd alarm list --pod {name}`. To continue with its data anyway: `kubectl etcd alarm disarm --pod {name}`"
-                ),
-                Some((None, false)) if r.revision_not_raised.is_none() => format!(
-                    ". The member first applies its log and raises the revision. If that lasts, see `kubectl logs {name} --all-containers`"
-                ),
-                _ => String::new(),
-            };
+            let raises = pod.filter(|_| r.revision_not_raised.is_none()).map(|_| {
+                format!(". The member applies its log and raises the revision. If that lasts, see `kubectl logs {name}`")
+            });
             format!(
-                "recovery from member {name}: it becomes the only member. It starts once with --force-new-cluster, and neither clients nor other members can reach it{trouble}"
+                "recovery from member {name}: it becomes the only member. It starts with --force-new-cluster, and neither clients nor other members can reach it{}",
+                pod.and_then(|pod| trouble(name, pod)).or(raises).unwrap_or_default()
             )
         }
         Phase::Returning => {
-            format!("recovery from member {name}: it starts again. It is the only member now")
+            let pod = s.member(name).and_then(|m| m.pod.present());
+            let trouble = pod.and_then(|pod| trouble(name, pod)).unwrap_or_default();
+            format!("recovery from member {name}: it starts again. It is the only member now{trouble}")
         }
         Phase::Recovered => {
             let reached = r.reached.map(|(term, index)| format!(", term {term}, index {index}"));
@@ -563,6 +549,17 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
         Phase::Cancelled => format!(
             "recovery from member {name} was cancelled before any data was changed. The stopped members start again"
         ),
+    }
+}
+
+/// A sentence about a Pod of the survivor that fails, or does not become Ready.
+fn trouble(name: &MemberName, pod: &PodView) -> Option<String> {
+    match &pod.trouble {
+        Some(trouble) => Some(format!(". Pod {name}: {}", trouble.message())),
+        // An alarm lasts through the recovery, and with CORRUPT no member is Ready.
+        None => (pod.started && !pod.ready).then(|| format!(
+            ". The Pod has started but is not Ready. If that lasts, check for an alarm: `kubectl etcd alarm list --pod {name}`. To continue with its data anyway: `kubectl etcd alarm disarm --pod {name}`"
+        )),
     }
 }
 

@@ -22,8 +22,7 @@ use crate::{
         membership::teardown,
         recovery::{
             expiry::{self, Progress},
-            from_snapshot,
-            quorum_loss::FENCING,
+            fencing, from_snapshot,
             restore_checks::{self, may_stop_members, problem, with_pods},
         },
         resources::{pod, storage},
@@ -281,7 +280,6 @@ fn accepted(s: &ClusterSituation) -> Option<InPlace> {
 }
 
 fn next_stage(s: &ClusterSituation, r: &InPlace) -> Option<RestoreStage> {
-    let waited = s.now.since(r.since) >= FENCING;
     let staged = s.staged.as_deref();
     match (r.stage, valid_request(s, r)) {
         (RestoreStage::Preparing | RestoreStage::Saving | RestoreStage::Fencing, None) => {
@@ -296,14 +294,16 @@ fn next_stage(s: &ClusterSituation, r: &InPlace) -> Option<RestoreStage> {
             (is_saved && may_stop_members(s)).then_some(RestoreStage::Fencing)
         }
         (RestoreStage::Fencing, Some(_)) => {
-            (waited && with_pods(s).is_empty() && s.list.list().is_none()).then_some(RestoreStage::Starting)
+            (fencing::holds(s, &s.members) && s.list.list().is_none()).then_some(RestoreStage::Starting)
         }
         // Even if the request was withdrawn: clients of the headless Service may have written to the new member.
         (RestoreStage::Starting, _) if staged.is_some_and(serves) => Some(RestoreStage::Growing),
         (RestoreStage::Starting, None) => {
             staged.is_none_or(|m| !matches!(m.pod, Presence::Unknown)).then_some(RestoreStage::Withdrawing)
         }
-        (RestoreStage::Withdrawing, _) => (waited && staged.is_none()).then_some(RestoreStage::Cancelled),
+        (RestoreStage::Withdrawing, _) => {
+            (staged.is_none() && !fencing::is_in_doubt(s)).then_some(RestoreStage::Cancelled)
+        }
         (RestoreStage::Growing, _) => (s.serving() >= s.wanted()?.max(1)).then_some(RestoreStage::Restored),
         (RestoreStage::Starting | RestoreStage::Restored | RestoreStage::Cancelled, _) => None,
     }
@@ -344,7 +344,7 @@ fn stage_message(s: &ClusterSituation, r: &InPlace) -> ReasonMessage {
             "the old members are being stopped. The restore waits until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",
             pods.join(" ")
         ),
-        RestoreStage::Fencing => "the old members are stopped for the restore. The next step starts within 20 s".into(),
+        RestoreStage::Fencing => "the old members are being stopped".into(),
         RestoreStage::Starting => format!(
             "member {name} starts with the data of the snapshot. Until its Pod is Ready, you can remove restoreInPlace to go back to the old members"
         ),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    action::{MemberAction, MemberDecision, delete_pod, wait, wait_soon},
+    action::{MemberAction, MemberDecision, delete_pod, kill_pod, wait, wait_soon},
     etcd::Probe,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts, MemberSituation, ObservedList},
@@ -93,11 +93,11 @@ pub(crate) fn replace(s: &MemberSituation) -> Option<MemberDecision> {
     if !pod.ours {
         return Some(wait(Reason::ForeignObject));
     }
-    if pod.ended {
-        return Some(delete(pod, Reason::PodEnded));
+    // Its work is done, or it was created too late.
+    if pod.is_recovery {
+        return Some(MemberDecision::Act(kill_pod(pod, Reason::Recovering)));
     }
-    // A recovery Pod: its work is done, or it was created too late.
-    pod.is_recovery.then(|| delete(pod, Reason::Recovering))
+    pod.ended.then(|| delete(pod, Reason::PodEnded))
 }
 
 /// Repairs the Pod's join instruction, voter label and selector labels.

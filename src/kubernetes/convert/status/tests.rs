@@ -299,6 +299,7 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
         last_up: None,
         crash_loop_at: None,
         starts: Default::default(),
+        role: None,
         defragmenting: false,
         metadata_drift: vec![],
     }

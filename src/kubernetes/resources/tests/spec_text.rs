@@ -102,7 +102,7 @@ fn pods(all: &Value) -> Option<Vec<Pod>> {
     let restores = pod::pod(&member, &settings, &JoinInstruction::New { initial_cluster });
     let pods = [
         pod::pod(&member, &settings, &joins),
-        pod::recovery_pod(&member, &settings, &joins, crate::resources::RaiseRevision::Required),
+        pod::recovery_pod(&member, &settings, &joins, false),
         restores.map(|pod| agent::with_helper_settings(pod, Some(&cluster))),
         agent::snapshot_pod(&snapshot, &cluster, &members, "operator"),
         agent::prefix_restore_pod(&typed(&all["EtcdPrefixRestore"])?, &cluster, &members, "operator"),
