@@ -4,6 +4,7 @@
 //! Run as `make bench-bringup`. `BENCH_RUNS` sets how many clusters come up one after the other (5). `BENCH_ONLY` selects a
 //! part: `cost` is those clusters, `fleet` twelve at once, `tls` compares clusters with and without TLS (3 of each), and
 //! `statefulset` compares with a StatefulSet (3 of each), with volumes at once and with volumes that take 10 s.
+//! `joins` is [`crate::joins`], which runs only if it is selected.
 
 use std::time::{Duration, Instant};
 
@@ -41,6 +42,9 @@ pub(crate) async fn bench() -> Result<Table> {
     }
     if runs("tls") {
         with_and_without_tls(&stage, &mut table).await?;
+    }
+    if only == "joins" {
+        crate::joins::measure(&stage, &mut table).await?;
     }
     let size = std::fs::metadata(&stage.binary).context("looking at the binary")?.len();
     #[expect(clippy::cast_precision_loss, reason = "a file of some megabytes")]

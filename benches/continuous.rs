@@ -96,7 +96,7 @@ async fn throughput(rig: &Rig, client: &mut Client, etcd: &Child, table: &mut Ta
 
 /// Adds the growth of a member's heap when a recorder comes back after this many megabytes of writes.
 async fn catch_up(megabytes: usize, table: &mut Table) -> Result<()> {
-    let rig = Rig::open().await?;
+    let rig = Rig::open(false).await?;
     let (etcd, mut client) = rig.etcd("source").await?;
     rig.recorder("main").await?.kill().await.context("ending the recorder")?;
     for _ in 0..megabytes * 20 {
@@ -126,7 +126,7 @@ pub(crate) async fn bench() -> Result<Table> {
     for megabytes in [22, 400].into_iter().filter(|_| compares) {
         catch_up(megabytes, &mut table).await?;
     }
-    let rig = Rig::open().await?;
+    let rig = Rig::open(false).await?;
     let (mut etcd, mut client) = rig.etcd("source").await?;
     say("filling …");
     for first in (0..keys).step_by(100) {

@@ -4,6 +4,7 @@ mod bringup;
 mod continuous;
 mod data;
 mod disruption;
+mod joins;
 mod life;
 mod plugin;
 mod recoveries;

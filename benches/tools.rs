@@ -27,7 +27,7 @@ async fn timed(command: &mut Command) -> Result<Duration> {
 }
 
 pub(crate) async fn bench() -> Result<Table> {
-    let (mut table, rig) = (Table::default(), Rig::open().await?);
+    let (mut table, rig) = (Table::default(), Rig::open(true).await?);
     let (mut etcd, mut client) = rig.etcd("source").await?;
     say("filling …");
     for n in 0..number("GIB", 4) * 8_192 {
@@ -73,7 +73,7 @@ pub(crate) async fn bench() -> Result<Table> {
     ))
     .await?;
     shell("rm theirs.db; sync").await?;
-    compare("snapshot to a bucket", 1.3, agent("snapshot-agent", "s3", "").await?, theirs);
+    compare("snapshot to a bucket", 1.0, agent("snapshot-agent", "s3", "").await?, theirs);
     shell("rm data/*/ours.db; sync").await?;
     compare("snapshot to a volume", 1.1, agent("snapshot-agent", "pvc", "").await?, theirs);
     etcd.kill().await.context("ending etcd")?;

@@ -1,9 +1,8 @@
-//! A client that writes continuously through the client Service and retries a failed write once. Counts the writes that still
-//! failed.
+//! Clients that write continuously through the client Service. One counts the writes that fail twice, and one times outages.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use etcd_client::{Client, ConnectOptions};
 use etcd_operator_api::names;
@@ -51,12 +50,8 @@ impl Writer {
     /// # Errors
     /// When its client Service has no address.
     pub async fn start(clusters: &Clusters, cluster: &str) -> Result<Self> {
-        let service = names::client_service(cluster);
-        let found = clusters.api::<Service>().get(&service).await.context("reading the client Service")?;
-        let address = found.spec.and_then(|s| s.cluster_ip);
-        let address = address.ok_or_else(|| Error::new(format!("{service} has no address")))?;
         let count = Arc::<Count>::default();
-        let task = tokio::spawn(work(format!("http://{address}:2379"), count.clone()));
+        let task = tokio::spawn(work(endpoint(clusters, cluster).await?, count.clone()));
         Ok(Self { count, task })
     }
 
@@ -72,6 +67,52 @@ impl Drop for Writer {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+/// Writes until it is dropped, and records when each write was acknowledged. It gives a write up after a quarter of a second.
+pub struct Heartbeat {
+    written: Arc<Mutex<Vec<Instant>>>,
+    task: JoinHandle<()>,
+}
+
+impl Heartbeat {
+    pub async fn start(clusters: &Clusters, cluster: &str) -> Result<Self> {
+        let (endpoint, written) = (endpoint(clusters, cluster).await?, Arc::<Mutex<Vec<Instant>>>::default());
+        let times = written.clone();
+        let task = tokio::spawn(async move {
+            let mut connected = None;
+            loop {
+                if timeout(Duration::from_millis(250), write(&endpoint, &mut connected, 0)).await == Ok(true)
+                {
+                    times.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+        });
+        Ok(Self { written, task })
+    }
+
+    /// The last write before the longest outage, and the first write after it.
+    pub fn find_outage(&self) -> Result<(Instant, Instant)> {
+        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let gaps = written.iter().copied().zip(written.iter().copied().skip(1));
+        gaps.max_by_key(|(before, after)| *after - *before)
+            .ok_or_else(|| Error::new("no write was acknowledged"))
+    }
+}
+
+impl Drop for Heartbeat {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The URL of the client Service.
+async fn endpoint(clusters: &Clusters, cluster: &str) -> Result<String> {
+    let service = names::client_service(cluster);
+    let found = clusters.api::<Service>().get(&service).await.context("reading the client Service")?;
+    let address = found.spec.and_then(|s| s.cluster_ip);
+    Ok(format!("http://{}:2379", address.ok_or_else(|| Error::new(format!("{service} has no address")))?))
 }
 
 async fn work(endpoint: String, count: Arc<Count>) {

@@ -19,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{LIMIT, VERSION, process::Process};
+use super::{LIMIT, VERSION, certificates::Ca, process::Process};
 
 /// Bytes of a value. A quarter is random, so it compresses about as well as Kubernetes objects.
 pub const VALUE: usize = 1_700;
@@ -29,6 +29,7 @@ const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/age
 pub struct Rig {
     pub folder: tempfile::TempDir,
     pub store: ObjectStore,
+    store_ca: String,
     /// Of the client URL and the peer URL of each etcd, and of the recorder.
     pub ports: [SocketAddr; 3],
 }
@@ -38,12 +39,18 @@ pub fn tool(name: &str) -> PathBuf {
 }
 
 impl Rig {
-    pub async fn open() -> Result<Self> {
+    pub async fn open(has_tls: bool) -> Result<Self> {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).context("creating a folder")?;
         fs::create_dir(folder.path().join("spool")).context("creating the spool")?;
-        let store = ObjectStore::start([127, 0, 0, 1].into(), folder.path(), None).await?;
+        let ca = Ca::new("store");
+        let (pair, [certificate, key]) =
+            (ca.sign(&["127.0.0.1"]), ["crt", "key"].map(|it| folder.path().join(it)));
+        fs::write(&certificate, pair.certificate).context("writing a certificate")?;
+        fs::write(&key, pair.key).context("writing a key")?;
+        let tls = has_tls.then_some((&*certificate, &*key));
+        let store = ObjectStore::start([127, 0, 0, 1].into(), folder.path(), tls).await?;
         let port = || reserve_port([127, 0, 0, 1]);
-        Ok(Self { folder, store, ports: [port()?, port()?, port()?] })
+        Ok(Self { folder, store, store_ca: ca.pem(), ports: [port()?, port()?, port()?] })
     }
 
     pub fn agent(&self, command: &str) -> Result<Command> {
@@ -60,6 +67,7 @@ impl Rig {
             ),
             ("AGE_IDENTITIES", KEY),
             ("S3_ENDPOINT", &self.store.endpoint()),
+            ("STORE_CA", &self.store_ca),
             ("S3_BUCKET", ObjectStore::BUCKET),
             ("AWS_ACCESS_KEY_ID", ObjectStore::KEY),
             ("AWS_SECRET_ACCESS_KEY", ObjectStore::SECRET),

@@ -472,7 +472,7 @@ pub struct RecoveryStatus {
 pub enum RecoveryPhase {
     /// The other members' Pods are deleted. Removing the annotation still cancels the recovery.
     Fencing,
-    /// The survivor runs once with `--force-new-cluster`, on loopback only.
+    /// The survivor runs with `--force-new-cluster`, on loopback only.
     Rewriting,
     /// The survivor starts like any other member.
     Returning,

@@ -98,7 +98,7 @@ async fn run<T>(
     });
     let late = |what: &str| io::Error::other(format!("etcd did not {what} within {} s", TIMEOUT.as_secs()));
     let worked = async {
-        // The user disarms a CORRUPT alarm, in etcd's own container.
+        // The user disarms a CORRUPT alarm, in the member's next Pod.
         while !get(port, "/readyz?exclude=data_corruption").await.is_ok_and(|answer| is_ok(&answer)) {
             sleep(POLL_INTERVAL).await;
         }

@@ -441,7 +441,7 @@ pub enum MemberAction {
         /// What fits etcd to the volume.
         budget: crate::disk::PodBudget,
     },
-    /// Create the Pod in which the survivor of a recovery runs once with `--force-new-cluster`. Live reads must first
+    /// Create the Pod in which the survivor of a recovery runs with `--force-new-cluster`. Live reads must first
     /// confirm that the recovery is still active, that all other members are being deleted, and that none of them has a Pod.
     CreateRecoveryPod {
         /// etcd's bootstrap flags, which it ignores because it has data.

@@ -199,6 +199,7 @@ ignored:
   - "EtcdCluster * .status.conditions[BackupsFailing].*"
   # A digest of what is compared anyway, and of which copy of a certificate is in turn.
   - "*cozystack.io/member-spec=*"
+  - "*cozystack.io/certificates=*"
   # The same as absent.
   - "EtcdCluster * .status.brokenMembers=0"
   - "Service * .spec.ipFamilyPolicy=SingleStack"

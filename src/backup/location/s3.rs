@@ -87,7 +87,9 @@ impl Store {
         let store = builder.clone().with_http_connector(Connector(client.clone())).build();
         let store = store.map_err(|error| unusable(&uri, &error))?;
         let client = HttpClient::new(CreateOnly { client, store: store.clone(), file: file.clone() });
-        let uploads = builder.with_http_connector(Connector(client));
+        // TLS protects the parts, so the signature need not hash them.
+        let has_tls = self.target.endpoint.scheme() == "https";
+        let uploads = builder.with_http_connector(Connector(client)).with_unsigned_payload(has_tls);
         let uploads = uploads.build().map_err(|error| unusable(&uri, &error))?;
         Ok(Object { uri, file, store: Arc::new(store), uploads: Some(Arc::new(uploads)) })
     }
@@ -138,5 +140,49 @@ pub(super) async fn folder(settings: &Settings) -> Result<Objects, Failure> {
             open(lower_case)
         }
         listed => listed.map(|_| typed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use object_store::{
+        ObjectStoreExt as _,
+        client::{HttpError, HttpRequest, HttpResponse, HttpService},
+    };
+
+    use super::*;
+
+    /// Accepts each request, and records whether the signature of each part covers its data.
+    #[derive(Debug, Default, Clone)]
+    struct Signatures(Arc<Mutex<Vec<bool>>>);
+
+    #[async_trait::async_trait]
+    impl HttpService for Signatures {
+        async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+            if request.method() == http::Method::PUT {
+                self.0.lock().unwrap().push(request.headers()["x-amz-content-sha256"] != "UNSIGNED-PAYLOAD");
+            }
+            let body = "<Result><UploadId>1</UploadId></Result>".to_owned();
+            Ok(http::Response::builder().header("etag", "1").body(body.into()).unwrap())
+        }
+    }
+
+    #[tokio::test]
+    async fn the_parts_of_a_snapshot_are_hashed_for_the_signature_only_without_tls() {
+        for (endpoint, is_hashed) in [("http://store.example", true), ("https://store.example", false)] {
+            let mut settings = Settings::default();
+            for name in ["S3_BUCKET", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
+                settings.set(name, "any");
+            }
+            settings.set("S3_ENDPOINT", endpoint);
+            let (store, signatures) = (Store::open(&settings).unwrap(), Signatures::default());
+            let address = store.target.destination("", "a.db").unwrap().remove(0);
+            let object = store.object(address, HttpClient::new(signatures.clone())).unwrap();
+            let mut upload = object.uploads.unwrap().put_multipart(&object.file).await.unwrap();
+            upload.put_part("data".into()).await.unwrap();
+            assert_eq!(*signatures.0.lock().unwrap(), [is_hashed], "{endpoint}");
+        }
     }
 }

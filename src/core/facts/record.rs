@@ -380,7 +380,7 @@ impl Recovery {
 pub enum Phase {
     /// The other members' Pods are deleted. The recovery can be cancelled until they are gone.
     Fencing,
-    /// The request is consumed. The other EtcdMembers are being deleted, and the survivor runs once with
+    /// The request is consumed. The other EtcdMembers are being deleted, and the survivor runs with
     /// `--force-new-cluster`, on loopback only.
     Rewriting,
     /// The membership is rewritten. The survivor starts like any other member.

@@ -506,7 +506,7 @@ pub enum RecoveryRole {
     Fenced,
     /// The member is fenced for good, and has yet to mark its PVC as left behind.
     MarksPvc,
-    /// The member is the survivor, and runs once with `--force-new-cluster`.
+    /// The member is the survivor, and runs with `--force-new-cluster`.
     ForcesNewCluster,
     /// The member is staged: a snapshot is restored into its volume, and etcd does not run.
     Fills,

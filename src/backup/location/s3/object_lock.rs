@@ -49,6 +49,7 @@ impl HttpService for ContentMd5 {
         // The header must be signed.
         let credential = self.credentials.get_credential().await.map_err(failed)?;
         AwsAuthorizer::new(&credential, "s3", &self.region)
+            .with_sign_payload(request.uri().scheme_str() != Some("https"))
             .try_authorize(&mut request, None)
             .map_err(failed)?;
         self.client.execute(request).await

@@ -225,6 +225,22 @@ fn a_learner_that_answered_twice_and_is_close_is_promoted() {
     assert_eq!(promotable().judge(&promote(1)), Verdict::Allow(Call::Promote(id(1))));
 }
 
+#[test]
+fn one_probe_is_enough_only_if_the_quorum_does_not_rise() {
+    for (voters, is_enough) in [(1, false), (2, true), (3, false), (4, true)] {
+        let members = (0..voters).map(listed).chain([learner(voters)]).collect();
+        let case = all_well(members).probe(voters, learns_at(voters, NOW, 5_000));
+        assert_eq!(case.judge(&promote(voters)) == Verdict::Allow(Call::Promote(id(voters))), is_enough);
+        for probe in [silent(), learns_at(voters, NOW, 0)] {
+            let members = (0..voters).map(listed).chain([learner(voters)]).collect();
+            assert!(!matches!(
+                all_well(members).probe(voters, probe).judge(&promote(voters)),
+                Verdict::Allow(_)
+            ));
+        }
+    }
+}
+
 // It was asked for before the volume was deleted, and the process still answers until its Pod ends.
 #[test]
 fn a_learner_whose_volume_is_lost_is_never_promoted() {

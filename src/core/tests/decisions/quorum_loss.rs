@@ -12,10 +12,11 @@ use etcd_operator_core::{
     reason::Reason,
     record::*,
     situation::*,
+    status::stuck_in,
     time::Time,
     topics::{
         membership::removal_check::departure,
-        recovery::quorum_loss::{ALONE, FENCING, LONGEST_REQUEST, role, step},
+        recovery::quorum_loss::{LONGEST_REQUEST, role, step},
     },
     version::EtcdVersion,
     view::*,
@@ -59,6 +60,7 @@ pub(crate) fn under_way(phase: Phase) -> ClusterSituation {
         begun: Time(NOW.0 - 60_000),
         ended: None,
     });
+    s.members[1..].iter_mut().for_each(|m| m.role = Some(RecoveryRole::Fenced));
     s
 }
 
@@ -78,11 +80,23 @@ fn refusal(s: &ClusterSituation) -> String {
 }
 
 fn fenced(n: u64) -> MemberFacts {
-    leaving(lost(n))
+    MemberFacts { role: Some(RecoveryRole::Fenced), ..leaving(lost(n)) }
 }
 
 fn recovery_pod(n: u64) -> PodView {
-    PodView { uid: "flag".into(), is_recovery: true, voter_label: false, ready: false, ..pod(n) }
+    PodView {
+        uid: "flag".into(),
+        is_recovery: true,
+        voter_label: false,
+        ready: false,
+        started: false,
+        ..pod(n)
+    }
+}
+
+/// A recovery Pod whose agent has succeeded.
+fn rewritten(n: u64) -> PodView {
+    PodView { has_rewritten: true, ended: true, running: false, ..recovery_pod(n) }
 }
 
 #[test]
@@ -191,18 +205,16 @@ fn a_recovery_is_refused_while_a_kubelet_sees_a_quorum_even_if_it_is_forced() {
     assert_eq!(recorded(&s), Some(Phase::Cancelled), "the quorum has come back, unseen by the operator");
 }
 
-// The kubelet looks less often than the operator.
+// The kubelet probes less often than the operator.
 #[test]
-fn a_recovery_waits_while_the_pod_of_a_member_without_a_quorum_still_counts_as_ready() {
+fn the_ready_pod_of_a_member_without_a_leader_holds_a_recovery_back_only_beside_a_quorum_of_ready_pods() {
+    let still_ready = |n| MemberFacts { pod: Presence::Present(pod(n)), ..has(n, 2, 5_000) };
     let mut s = asked("m0");
-    let ready = |s: &mut ClusterSituation, ready| {
-        s.members[0].pod = Presence::Present(PodView { ready, ..pod(0) });
-    };
-    ready(&mut s, true);
-    let said = report(&s);
-    assert_eq!((said.record.recovery, said.record.refused_recovery), (None, None));
-    ready(&mut s, false);
+    s.members[0] = still_ready(0);
     assert_eq!(recorded(&s), Some(Phase::Fencing));
+    s.members[1] = still_ready(1);
+    let said = report(&s);
+    assert_eq!((said.record.recovery, said.record.refused_recovery), (None, None), "they may be electing");
 }
 
 #[test]
@@ -325,8 +337,12 @@ fn the_others_lose_their_pods_and_keep_their_volumes() {
         situation(MemberFacts { pod: Presence::Present(pod(1)), probe: silent(), ..leaving(voter(1)) });
     m.recovery = Some(RecoveryRole::Fenced);
     m.facts.member.recorded.ready = false;
-    let delete =
-        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, grace: None, why: Reason::Recovering };
+    let delete = MemberAction::DeletePod {
+        pod_uid: "pod1".into(),
+        ready: true,
+        grace: Some(1),
+        why: Reason::Recovering,
+    };
     assert_eq!(decide_member(&m), MemberDecision::Act(delete));
     for pod in [Presence::Absent, Presence::Present(PodView { deleting: true, ..pod(1) }), Presence::Unknown]
     {
@@ -370,9 +386,13 @@ fn the_request_is_used_up_once_the_pods_are_gone_and_nothing_sent_before_can_lan
     }
     s.members[1] = MemberFacts { pod: Presence::Unknown, ..dead(1) };
     assert_eq!(recorded(&s), Some(Phase::Fencing));
-    let mut early = under_way(Phase::Fencing);
-    early.now = Time(NOW.0 - 60_001) + FENCING;
-    assert_eq!(recorded(&early), Some(Phase::Fencing));
+    let mut unaware = under_way(Phase::Fencing);
+    unaware.members[1].role = None;
+    assert_eq!(recorded(&unaware), Some(Phase::Fencing), "its actor may be creating a Pod");
+    let mut in_doubt = under_way(Phase::Fencing);
+    in_doubt.pods_in_doubt_until = NOW + Duration::from_secs(3);
+    assert_eq!(recorded(&in_doubt), Some(Phase::Fencing));
+    assert_eq!(stuck_in(&in_doubt), Some(Duration::from_secs(3)));
 }
 
 #[test]
@@ -474,7 +494,7 @@ fn the_survivor_gives_up_its_pod_runs_once_with_the_flag_and_then_as_always() {
         MemberDecision::Act(MemberAction::DeletePod {
             pod_uid: uid.into(),
             ready: false,
-            grace: None,
+            grace: Some(1),
             why: Reason::Recovering,
         })
     };
@@ -513,12 +533,12 @@ fn a_recovery_pod_that_ended_is_made_again_after_a_pause_and_only_on_the_recorde
 }
 
 #[test]
-fn the_flag_has_done_its_work_once_its_pod_is_ready_and_no_other_pod_is_taken_for_it() {
+fn the_flag_has_done_its_work_once_its_pod_has_succeeded_and_no_other_pod_is_taken_for_it() {
     let mut s = under_way(Phase::Rewriting);
     s.members[1] = fenced(1);
     s.members[2] = fenced(2);
     s.members[0].probe = silent();
-    s.members[0].pod = Presence::Present(PodView { ready: true, ..recovery_pod(0) });
+    s.members[0].pod = Presence::Present(rewritten(0));
     assert_eq!(recorded(&s), Some(Phase::Returning));
     s.members[0].pod = Presence::Present(recovery_pod(0));
     assert_eq!(recorded(&s), Some(Phase::Rewriting));
@@ -536,6 +556,12 @@ fn it_is_over_when_etcd_lists_the_survivor_alone_and_the_cluster_then_grows() {
     s.list = ObservedList::Known { at: NOW, list: list(vec![listed(0), listed(1)]) };
     assert_eq!(recorded(&s), Some(Phase::Returning));
     s.list = ObservedList::Known { at: NOW, list: list(vec![listed(0)]) };
+    let (mut in_doubt, mut unaware) = (s.clone(), s.clone());
+    in_doubt.pods_in_doubt_until = NOW + Duration::from_secs(1);
+    unaware.members[0].role = Some(RecoveryRole::ForcesNewCluster);
+    for s in [in_doubt, unaware] {
+        assert_eq!(recorded(&s), Some(Phase::Returning), "another recovery Pod would drop a new member");
+    }
     let said = report(&s);
     assert_eq!(
         said.record.recovery.as_ref().map(|r| (r.phase, r.ended)),
@@ -546,12 +572,20 @@ fn it_is_over_when_etcd_lists_the_survivor_alone_and_the_cluster_then_grows() {
     assert!(message.contains("member m0, term 2, index 5000") && message.contains("m1 m2"), "{message}");
     s.cluster.recorded = said.record;
     s.pdb = PdbState::Present { min_available: 2, right: true };
-    assert!(!matches!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { .. })));
-    // Then, and also when the clock was set back.
-    for now in [NOW + ALONE, Time(NOW.0 - 1)] {
-        s.now = now;
-        assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
-    }
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
+}
+
+#[test]
+fn the_next_members_are_prepared_once_the_pod_of_the_survivor_has_a_node() {
+    let prepares = |phase, pod| {
+        let mut s = under_way(phase);
+        s.members = vec![MemberFacts { pod: Presence::Present(pod), ..dead(0) }, fenced(1), fenced(2)];
+        s.pdb = PdbState::Present { min_available: 2, right: true };
+        decide(&s) == ClusterDecision::Act(ClusterAction::PrepareMember)
+    };
+    assert!(prepares(Phase::Returning, PodView { node: Some("a".into()), ..idle_pod(0) }));
+    assert!(!prepares(Phase::Returning, PodView { node: None, ..idle_pod(0) }), "they could take its room");
+    assert!(!prepares(Phase::Rewriting, PodView { node: Some("a".into()), ..recovery_pod(0) }));
 }
 
 /// The survivor serves, and the others' volumes are still there.
@@ -650,10 +684,10 @@ fn a_survivor_that_is_put_to_sleep_by_hand_is_woken() {
 // No Pod is Ready under the alarm CORRUPT.
 #[test]
 fn a_survivor_that_starts_and_does_not_become_ready_is_told_with_the_remedy_for_an_alarm() {
-    let mut s = under_way(Phase::Rewriting);
-    s.members[0].pod = Presence::Present(PodView { started: false, ..recovery_pod(0) });
+    let mut s = under_way(Phase::Returning);
+    s.members[0].pod = Presence::Present(PodView { started: false, ready: false, ..pod(0) });
     assert!(!report(&s).available.message.contains("alarm"));
-    s.members[0].pod = Presence::Present(recovery_pod(0));
+    s.members[0].pod = Presence::Present(PodView { started: true, ready: false, ..pod(0) });
     let told = report(&s).available.message;
     assert!(told.contains("kubectl etcd alarm disarm --pod m0"), "{told}");
 }
@@ -676,20 +710,6 @@ fn another_survivor_can_be_named_while_the_first_one_does_not_come_up() {
     assert_eq!(recorded(&s), Some(Phase::Rewriting));
 }
 
-#[test]
-fn a_clock_that_is_behind_does_not_make_the_fencing_longer() {
-    let mut s = under_way(Phase::Fencing);
-    s.cluster.recorded.recovery.as_mut().unwrap().begun = Time(NOW.0 + 3_600_000);
-    s.cluster.recorded.recovery = report(&s).record.recovery;
-    s.now = NOW + FENCING;
-    s.members = vec![voter(0), fenced(1), fenced(2)]
-        .into_iter()
-        .map(|m| MemberFacts { pod: Presence::Absent, probe: unknown(), ..m })
-        .collect();
-    s.list = ObservedList::Unknown { since: NOW };
-    assert_eq!(recorded(&s), Some(Phase::Rewriting));
-}
-
 const LENIENT: &str = "m0 force allow-old-revision";
 
 fn requested(request: &str) -> ClusterSituation {
@@ -706,7 +726,6 @@ fn even_a_forced_recovery_waits_and_says_why_until_the_revision_is_raised_or_the
     let why = |s: &ClusterSituation| report(s).record.recovery.unwrap().revision_not_raised;
     let blocked = PodView {
         revision_not_raised: Some(NotRaised::Blocked("no image".into())),
-        started: false,
         running: false,
         created: NOW,
         ..recovery_pod(0)
@@ -729,7 +748,7 @@ fn even_a_forced_recovery_waits_and_says_why_until_the_revision_is_raised_or_the
     let again = report(&insisted).record.recovery.unwrap();
     assert_eq!((again.request.as_str(), again.phase), (LENIENT, Phase::Rewriting));
 
-    s.members[0].pod = Presence::Present(PodView { ready: true, ..recovery_pod(0) });
+    s.members[0].pod = Presence::Present(rewritten(0));
     assert_eq!((why(&s), recorded(&s)), (None, Some(Phase::Returning)), "that attempt has raised it");
 }
 
@@ -738,8 +757,8 @@ fn a_recovery_that_allows_the_old_revision_goes_on_without_the_agent_and_then_sa
     let mut s = requested(LENIENT);
     (s.members[1], s.members[2], s.members[0].probe) = (fenced(1), fenced(2), silent());
     let why = |s: &ClusterSituation| report(s).record.recovery.unwrap().revision_not_raised;
-    let with = |revision_not_raised, ready| {
-        Presence::Present(PodView { revision_not_raised, ready, created: NOW, ..recovery_pod(0) })
+    let with = |revision_not_raised, has_rewritten| {
+        Presence::Present(PodView { revision_not_raised, has_rewritten, created: NOW, ..recovery_pod(0) })
     };
     s.members[0].pod = with(None, true);
     assert_eq!(why(&s), None);
@@ -753,7 +772,7 @@ fn a_recovery_that_allows_the_old_revision_goes_on_without_the_agent_and_then_sa
     assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Fenced), "its Pod is deleted");
     s.members[0].pod = Presence::Absent;
     assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::ForcesNewCluster));
-    s.members[0].pod = with(Some(NotRaised::Skipped("no init container".into())), true);
+    s.members[0].pod = with(Some(NotRaised::Skipped("no agent".into())), true);
     s.cluster.recorded = report(&s).record;
     s.members[0] = voter(0);
     s.list = ObservedList::Known { at: s.now, list: list(vec![listed(0)]) };

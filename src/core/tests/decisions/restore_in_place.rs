@@ -14,10 +14,7 @@ use etcd_operator_core::{
     time::Time,
     topics::{
         membership::removal_check::departure,
-        recovery::{
-            quorum_loss::{self, FENCING},
-            restore_in_place::role,
-        },
+        recovery::{quorum_loss, restore_in_place::role},
         rollout::upgrade,
     },
     version::EtcdVersion,
@@ -79,9 +76,9 @@ pub(crate) fn at(wanted: RestoreStage) -> ClusterSituation {
             RestoreStage::Preparing => s.staged = Some(Box::new(filled())),
             RestoreStage::Fencing => {
                 for m in &mut s.members {
-                    (m.pod, m.probe) = (Presence::Absent, unknown());
+                    (m.pod, m.probe, m.role) = (Presence::Absent, unknown(), Some(RecoveryRole::Fenced));
                 }
-                (s.now, s.list) = (NOW + FENCING, ObservedList::Unknown { since: NOW });
+                s.list = ObservedList::Unknown { since: NOW };
             }
             RestoreStage::Starting => staged(&mut s).pod = Presence::Present(pod(8)),
             RestoreStage::Growing => s.members.push(*s.staged.take().unwrap()),
@@ -167,12 +164,13 @@ fn a_request_for_another_cluster_a_paused_one_or_from_a_members_volume_only_warn
 
 #[test]
 fn no_stage_ends_before_all_that_it_waits_for() {
-    let cases: [(RestoreStage, Change); 9] = [
+    let cases: [(RestoreStage, Change); 10] = [
         (RestoreStage::Preparing, |s| s.staged = None),
         (RestoreStage::Preparing, |s| staged(s).member.restores = true),
         (RestoreStage::Saving, |s| request(s).snapshot = Some(SnapshotState::Running(None))),
         (RestoreStage::Saving, |s| request(s).snapshot = Some(SnapshotState::Failed("full".into()))),
-        (RestoreStage::Fencing, |s| s.now = NOW),
+        (RestoreStage::Fencing, |s| s.pods_in_doubt_until = LATER),
+        (RestoreStage::Fencing, |s| s.members[1].role = None),
         (RestoreStage::Fencing, |s| s.members[1].pod = Presence::Present(idle_pod(1))),
         (RestoreStage::Fencing, |s| s.members[1].pod = Presence::Unknown),
         (RestoreStage::Fencing, |s| s.list = asked().list),
@@ -250,12 +248,13 @@ fn the_way_back_is_open_until_the_new_pod_is_ready_and_waits_for_its_end() {
     assert_eq!(report(&s).record.cluster_id, Some(RESTORED));
     staged(&mut s).pod = Presence::Present(idle_pod(8));
     s.cluster.recorded = report(&s).record;
-    s.now = s.now + FENCING;
     assert_eq!(
         (next(&s), role(&s, &"m0".into())),
         (Some(RestoreStage::Withdrawing), Some(RecoveryRole::Fenced))
     );
-    s.staged = None;
+    (s.staged, s.pods_in_doubt_until) = (None, LATER);
+    assert_eq!(next(&s), Some(RestoreStage::Withdrawing), "the new member's Pod may still appear");
+    s.now = LATER;
     s.cluster.recorded = report(&s).record;
     assert_eq!((s.cluster.recorded.cluster_id, role(&s, &"m0".into())), (Some(CLUSTER), None));
 }
@@ -542,7 +541,7 @@ fn a_restore_stays_with_the_clock_and_begins_again_above_a_recovery_that_came_in
         begun: NOW,
         ended: Some(LATER),
     });
-    s.now = LATER + FENCING;
+    s.now = Time(LATER.0 + 20_000);
     assert_eq!(next(&s), Some(RestoreStage::Cancelled));
     (s.cluster.recorded, s.staged) = (report(&s).record, None);
     s.cluster.recorded = report(&s).record;

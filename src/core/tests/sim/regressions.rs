@@ -203,7 +203,7 @@ fn roll_back_a_cure(w: &mut World) -> M {
 fn a_restored_members_pod_loses_its_annotations() {
     converges(
         RESTORES.start,
-        5,
+        177,
         &[|at| {
             at.restore() == Some((RestoreStage::Starting, true))
                 && at.process().is_none()

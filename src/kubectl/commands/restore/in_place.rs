@@ -71,7 +71,7 @@ pub(super) fn request(
         true => "The current data is NOT saved, and its volumes are deleted",
         false => "The current data is first saved as an EtcdSnapshot, in the same store",
     };
-    let time = if stop_first { "until the restore ends" } else { "for 20 s or more" };
+    let time = if stop_first { "until the restore ends" } else { "for some seconds" };
     let outage = format!("etcd is down {time}. The members and the cluster ID are new");
     Ok((edited, vec![("lost", format!("every write after that. {saved}")), ("outage", outage)]))
 }

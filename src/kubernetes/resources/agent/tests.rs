@@ -268,39 +268,49 @@ fn members_on_volumes_are_safe_to_evict_unless_the_spec_or_the_pod_says_otherwis
 fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_if_it_cannot() {
     use etcd_operator_core::view::NotRaised;
 
-    use crate::{cache::Watched as _, resources::RaiseRevision};
+    use crate::cache::Watched as _;
     let member = member(&cluster(json!({})));
     let existing = JoinInstruction::Existing { initial_cluster: member.spec.initial_cluster.clone() };
-    let built =
-        |settings, raise| resources::recovery_pod(&member, &settings, &existing, raise).map(|pod| json!(pod));
-    let pod = built(settings(), RaiseRevision::Required).unwrap();
-    let (raise, etcd) = (&pod["spec"]["initContainers"][1], &pod["spec"]["containers"][0]);
-    assert_eq!(raise["command"], json!(["/tools/agent", "raise-revision", "etcd"]));
+    let built = |settings, keeps_revision| {
+        resources::recovery_pod(&member, &settings, &existing, keeps_revision).map(|pod| json!(pod))
+    };
+    let (pod, plain) = (built(settings(), false).unwrap(), built(settings(), true).unwrap());
+    let (agent, etcd) = (&pod["spec"]["containers"][0], &plain["spec"]["containers"][0]);
+    assert_eq!(agent["command"], json!(["/tools/agent", "raise-revision", "etcd"]));
     for field in ["image", "args", "env", "resources", "securityContext"] {
-        assert_eq!(raise[field], etcd[field], "{field}");
+        assert_eq!(agent[field], etcd[field], "{field}");
     }
-    let seen = |mut pod: Value, name: &str, state: Value| {
-        pod["status"] = json!({"initContainerStatuses": [{"name": name, "image": "", "imageID": "", "ready": false,
-            "restartCount": 0, "state": state}]});
+    assert!(built(PodSettings::default(), false).is_err());
+
+    // Whether the Pod has rewritten the data, whether it is Ready, and why the revision is not raised.
+    let seen = |pod: &Value, name: &str, state: Value| {
+        let mut pod = pod.clone();
+        let (list, ready) = match name {
+            "etcd" => ("containerStatuses", state.get("running").is_some()),
+            _ => ("initContainerStatuses", false),
+        };
+        pod["status"] = json!({"conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}],
+            list: [{"name": name, "image": "", "imageID": "", "ready": ready, "restartCount": 0, "state": state}]});
         let mut pod: Pod = serde_json::from_value(pod).unwrap();
         pod.prune();
-        crate::convert::observed::pod(&pod, &member).revision_not_raised
+        let view = crate::convert::observed::pod(&pod, &member);
+        (view.has_rewritten, view.ready, view.revision_not_raised)
     };
-    let no_image = json!({"waiting": {"reason": "ErrImagePull"}});
+    let (no_image, running) = (json!({"waiting": {"reason": "ErrImagePull"}}), json!({"running": {}}));
     let ended = |code: i32, message: &str| json!({"terminated": {"exitCode": code, "message": message}});
-    assert_eq!(seen(pod.clone(), "raise-revision", ended(0, "")), None);
-    assert_eq!(seen(pod.clone(), "raise-revision", no_image.clone()), None, "etcd needs that image too");
-    assert_eq!(seen(pod.clone(), "raise-revision", ended(0, "why")), Some(NotRaised::Skipped("why".into())));
-    assert!(matches!(seen(pod.clone(), "raise-revision", ended(101, "")), Some(NotRaised::Blocked(_))));
-    assert_eq!(seen(pod.clone(), "raise-revision", ended(1, "why")), Some(NotRaised::Blocked("why".into())));
-    assert!(matches!(seen(pod, "install-tools", no_image), Some(NotRaised::Blocked(_))));
-    assert!(built(PodSettings::default(), RaiseRevision::Required).is_err());
-    for (settings, raise) in
-        [(PodSettings::default(), RaiseRevision::IfPossible), (settings(), RaiseRevision::No)]
-    {
-        assert!(matches!(seen(built(settings, raise).unwrap(), "", json!({})), Some(NotRaised::Skipped(_))));
-    }
-    assert!(built(settings(), RaiseRevision::IfPossible).unwrap().to_string().contains("ALLOW_OLD_REVISION"));
+    assert_eq!(seen(&pod, "etcd", running.clone()), (false, false, None), "without a probe it looks Ready");
+    assert_eq!(seen(&pod, "etcd", ended(0, "")), (true, false, None));
+    assert_eq!(seen(&pod, "etcd", no_image.clone()), (false, false, None), "etcd needs that image too");
+    assert_eq!(seen(&pod, "etcd", ended(1, "why")), (false, false, Some(NotRaised::Blocked("why".into()))));
+    assert!(matches!(seen(&pod, "etcd", ended(101, "")), (false, _, Some(NotRaised::Blocked(_)))));
+    assert!(matches!(seen(&pod, "install-tools", no_image), (false, _, Some(NotRaised::Blocked(_)))));
+    assert!(matches!(seen(&plain, "etcd", running.clone()), (true, _, Some(NotRaised::Skipped(_)))));
+
+    // The Pod of a recovery that 15dba874 has begun.
+    let mut earlier = plain.clone();
+    earlier["spec"]["initContainers"] = json!([{"name": "install-tools"}, {"name": "raise-revision"}]);
+    assert_eq!(seen(&earlier, "etcd", running), (true, true, None));
+    assert_eq!(seen(&earlier, "etcd", ended(0, "")), (false, false, None));
 }
 
 fn in_bucket(key: &str, secret: &str) -> Value {

@@ -13,9 +13,8 @@ use super::{
     watcher::news,
 };
 
-/// Runs the agent on the data of `survivor`, which is stopped, and returns what it said. Err if etcd's own container would not
-/// start.
-pub(super) fn try_raise(survivor: &Server, may_skip: bool) -> Result<String, String> {
+/// Runs the agent on the data of `survivor`, which is stopped, and returns what it said. Err if it fails.
+fn try_raise(survivor: &Server) -> Result<String, String> {
     let metrics = etcd_operator_testbed::reserve_port([127, 0, 0, 1]).unwrap();
     let output = Command::new(program("etcd-operator-agent"))
         .arg("raise-revision")
@@ -27,7 +26,6 @@ pub(super) fn try_raise(survivor: &Server, may_skip: bool) -> Result<String, Str
         .arg(format!("--listen-peer-urls={}", survivor.peer_url))
         .arg(format!("--listen-metrics-urls=http://{metrics}"))
         .args(["--force-new-cluster=true", "--initial-cluster-state=existing"])
-        .envs(may_skip.then_some(("ALLOW_OLD_REVISION", "true")))
         .output()
         .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -35,7 +33,7 @@ pub(super) fn try_raise(survivor: &Server, may_skip: bool) -> Result<String, Str
 }
 
 pub(super) fn raise(survivor: &Server) -> String {
-    try_raise(survivor, false).unwrap()
+    try_raise(survivor).unwrap()
 }
 
 fn revision(said: &str) -> i64 {
@@ -120,7 +118,7 @@ async fn recovers(minor: &str, flags: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_the_old_revision_is_allowed() {
+async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does() {
     let mut survivor = Server::seed(version("3.6"), &[]).await;
     for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {
         survivor.raw().await.alarm(AlarmAction::Activate, alarm, None).await.unwrap();
@@ -128,9 +126,8 @@ async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_the_o
     survivor.kill();
     assert!(revision(&raise(&survivor)) > 1_000_000_000);
     fs::remove_dir_all(survivor.data()).unwrap();
-    for said in [try_raise(&survivor, false).unwrap_err(), try_raise(&survivor, true).unwrap()] {
-        assert!(said.contains("not raised: etcd exited before it was ready"), "{said}");
-    }
+    let said = try_raise(&survivor).unwrap_err();
+    assert!(said.contains("not raised: etcd exited before it was ready"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
