@@ -129,8 +129,12 @@ impl Children {
         for member in &observed.members {
             let uid = &member.member.uid;
             if self.members.get(uid).is_none_or(|slot| slot.is_due(now)) {
+                let mut own = memory.member_memory(uid);
+                if self.members.contains_key(uid) {
+                    own.actor_ended(now);
+                }
                 // Boxed, like the guard's start, so that an idle supervisor needs no memory for the future.
-                let args = (self.args(member, &guard), memory.member_memory(uid, now));
+                let args = (self.args(member, &guard), own);
                 let spawn = MemberActor::spawn_linked(None, MemberActor, args, self.supervisor.get_cell());
                 let (actor, _) = Box::pin(spawn).await?;
                 let slot = self.members.entry(uid.clone()).or_insert_with(|| Box::new(Slot::new()));

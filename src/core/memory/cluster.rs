@@ -334,11 +334,9 @@ impl ClusterMemory {
         was_awaited
     }
 
-    /// The memory with which a member's actor starts now. One that is restarted goes on from what it has reported last.
-    pub fn member_memory(&self, member: &Uid, now: Time) -> MemberMemory {
-        let mut memory = self.members.get(member).map(|memory| MemberMemory::clone(memory));
-        memory.iter_mut().for_each(|memory| memory.actor_ended(now));
-        memory.unwrap_or_default()
+    /// What a member's actor has reported last. An actor that is restarted goes on from there.
+    pub fn member_memory(&self, member: &Uid) -> MemberMemory {
+        self.members.get(member).map(|memory| MemberMemory::clone(memory)).unwrap_or_default()
     }
 
     /// The supervisor's copy of a member's memory. An observer that has no actors records its probes there.

@@ -78,6 +78,10 @@ impl Attempts {
         self.spec.is_some_and(|(before, was_waiting)| before < generation || (was_waiting && !is_waiting))
     }
 
+    fn end_pod_backoff(&mut self) {
+        (self.pods, self.failed_pods) = (None, FailedPods::default());
+    }
+
     /// The last dry run, if it is about the present Pod and spec.
     pub(super) fn dry_run(&self, member: &MemberView, pod: Option<&PodView>) -> Option<&DryRun> {
         let (beside, generation, result) = self.dry_run.as_ref()?;
@@ -97,6 +101,10 @@ impl MemberMemory {
         if self.attempts.dry_run(member, pod).is_none() {
             self.attempts.dry_run = None;
         }
+        // A recovery Pod answers no probe.
+        if pod.is_some_and(|pod| pod.has_rewritten) {
+            self.attempts.end_pod_backoff();
+        }
         is_new
     }
 
@@ -110,9 +118,11 @@ impl MemberMemory {
         self.pod_in_doubt_until = now + timeouts::API_CALL;
     }
 
-    /// Records that the member's actor has ended. Unless it was fenced, it may have had a create in flight.
-    pub(super) fn actor_ended(&mut self, now: Time) {
-        if !self.role.is_some_and(RecoveryRole::is_fenced) {
+    /// Records that the member's actor has ended. Unless it was fenced, it may have had a create in flight. That of a waiting member
+    /// does no harm, because the member has no data.
+    pub fn actor_ended(&mut self, now: Time) {
+        let is_waiting = self.attempts.spec.is_some_and(|(_, is_waiting)| is_waiting);
+        if !is_waiting && !self.role.is_some_and(RecoveryRole::is_fenced) {
             self.doubt_pod(now);
         }
     }
@@ -213,7 +223,7 @@ impl MemberMemory {
         }
         if let Some(status) = probe.status() {
             self.file = Some(status.db_size);
-            (self.attempts.pods, self.attempts.failed_pods) = (None, FailedPods::default());
+            self.attempts.end_pod_backoff();
         }
         let was_failing = matches!(self.first_reads, FirstReads::FailingSince(_));
         self.first_reads = match (self.first_reads, &probe) {

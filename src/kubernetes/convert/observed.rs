@@ -330,6 +330,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         ended: matches!(phase, Some("Failed" | "Succeeded"))
             || matches!(restore, Some(Restore::Done(_)))
             || (recovers_with_agent && helper_pod::last_termination(object).is_some())
+            || recovery::is_outdated(object)
             || never_starts,
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
@@ -365,7 +366,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         quota: resources::flags::quota(object),
         is_recovery,
         has_rewritten: if recovers_with_agent {
-            helper_pod::succeeded(object)
+            helper_pod::succeeded(object) && !recovery::is_outdated(object)
         } else {
             is_recovery && is_ready(object)
         },

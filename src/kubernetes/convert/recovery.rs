@@ -13,17 +13,23 @@ use crate::convert::{
     time::{from_api, to_api},
 };
 
-/// Whether the agent runs etcd in this Pod of a recovery.
+fn has_init_container(pod: &Pod, name: &str) -> bool {
+    pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten()).any(|c| c.name == name)
+}
+
+/// Whether this Pod of a recovery has the agent.
 pub(super) fn has_agent(pod: &Pod) -> bool {
-    let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-    // An earlier release ran the agent as a further init container, and then etcd.
-    let mut own = init.filter(|c| names::is_own_container(&c.name));
-    own.next_back().is_some_and(|c| c.name == names::INSTALL_CONTAINER)
+    has_init_container(pod, names::INSTALL_CONTAINER)
+}
+
+/// Whether an earlier release has created this Pod of a recovery. Its result does not count, so the Pod is replaced.
+pub(super) fn is_outdated(pod: &Pod) -> bool {
+    has_init_container(pod, names::REVISION_CONTAINER)
 }
 
 /// Why this Pod of a recovery does not raise the revision.
 pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
-    if !pod.spec.as_ref()?.init_containers.iter().flatten().any(|c| c.name == names::INSTALL_CONTAINER) {
+    if !has_agent(pod) {
         return Some(NotRaised::Skipped(
             "the operator does not know its own image (--operator-image)".to_owned(),
         ));
@@ -38,7 +44,7 @@ pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
         ) => why,
         Some(PodFailure::CrashLooping(_)) => "the operator's init container failed".to_owned(),
         _ => {
-            let end = last_termination(pod).filter(|end| end.exit_code != 0 && has_agent(pod))?;
+            let end = last_termination(pod).filter(|end| end.exit_code != 0 && !is_outdated(pod))?;
             // The next Pod may get more memory.
             let is_own_failure = end.reason.as_deref() != Some("OOMKilled");
             let said = end.message.clone().filter(|why| !why.is_empty());

@@ -6,7 +6,7 @@ use etcd_operator_core::{
     reason::Reason,
     record::{LastGood, Rollback},
     time::Time,
-    view::Presence,
+    view::{PdbState, Presence},
 };
 
 use crate::{
@@ -84,6 +84,9 @@ fn the_others_wait_until_the_canarys_own_connections_have_stood_for_ten_seconds(
     for unproved in [None, peers(&[0, 1, 2], 9), peers(&[0], 59)] {
         let mut s = world.s.clone();
         (s.members[canary].peers, s.members[canary].serving_since) = (unproved, Some(NOW));
+        if let ClusterDecision::Act(ClusterAction::PutPdb { min_available, .. }) = decide(&s) {
+            s.pdb = PdbState::Present { min_available, right: true };
+        }
         assert_eq!(decide(&s), ClusterDecision::Wait(Wait::RollingUpdate));
         let said = report(&s);
         assert!(

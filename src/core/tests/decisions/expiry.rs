@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_operator_core::{
     reason::Reason,
     record::{LastGood, Phase, RestoreStage, Rollback},
-    situation::{ClusterSituation, ObservedList},
+    situation::{ClusterSituation, ObservedList, RecoveryRole},
     version::EtcdVersion,
     view::{PodFailure, PodView, Presence, Restore, SnapshotState},
 };
@@ -127,6 +127,10 @@ fn a_recovery_whose_pods_do_not_end_is_cancelled_and_refused() {
     assert_eq!(phase(&s), Phase::Cancelled);
     assert!(s.cluster.recorded.refused_recovery.as_ref().unwrap().why.contains("has expired"));
     s.cluster.recover_from = Some("m0 again".into());
+    let mut without_actors = s.clone();
+    pass(&mut without_actors, 13);
+    assert_eq!(phase(&without_actors), Phase::Cancelled, "no actor has reported the fence");
+    s.members[1..].iter_mut().for_each(|m| m.role = Some(RecoveryRole::Fenced));
     pass(&mut s, 1);
     assert_eq!(phase(&s), Phase::Rewriting);
 }

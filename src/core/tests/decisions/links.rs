@@ -99,6 +99,7 @@ fn a_spec_that_breaks_a_link_reaches_one_member_and_is_taken_back() {
     s.members[1].serving_since = Some(NOW);
     pass(&mut s, 59);
     read(&mut s, &[(1, 2)], NOW);
+    assert_eq!(step(&mut s), Some("PutBudget"), "drains wait too");
     assert_held(&s, "member m1 has not connected to member m2 yet");
     pass(&mut s, 1);
     read(&mut s, &[(1, 2)], NOW);
@@ -212,7 +213,9 @@ fn a_check_from_before_its_restart_does_not_link_an_inactive_peer() {
     assert_eq!(next(&s), Some(2));
     s.members[1].serving_since = Some(s.now);
     read_until(&mut s, 61..85);
+    assert_eq!(step(&mut s), Some("PutBudget"));
     assert_held(&s, "member m0 has not connected to member m1 yet");
     read_until(&mut s, 85..100);
+    assert_eq!(step(&mut s), Some("PutBudget"));
     assert_eq!(next(&s), Some(2));
 }

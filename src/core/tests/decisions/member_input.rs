@@ -9,6 +9,7 @@ use etcd_operator_core::{
     observed::ObservedCluster,
     reconcile::{MemberFeed, MemberInput, MemberReconciler},
     time::Time,
+    view::MemberView,
 };
 
 use crate::{
@@ -31,7 +32,7 @@ impl Pair {
     fn new() -> Self {
         let s = healthy(3);
         let (memory, own) = (remembered(&s), &s.members[0].member);
-        let member = MemberReconciler::new(own.name.clone(), memory.member_memory(&own.uid, NOW));
+        let member = MemberReconciler::new(own.name.clone(), memory.member_memory(&own.uid));
         let mut pair =
             Self { memory, cached: observed(&s), feed: MemberFeed::default(), member, uid: own.uid.clone() };
         pair.member.on_probed("pod0".into(), 0, s.members[0].probe.clone(), None, NOW);
@@ -93,4 +94,16 @@ fn the_metrics_of_an_idle_member_ask_for_no_input() {
     let (report, _) = pair.member.on_peers("pod0".into(), &Default::default(), NOW);
     assert!(!pair.feed.on_report(report, &pair.uid, &mut pair.memory) && !pair.feed.awaits_input());
     assert!(pair.input(NOW).unwrap().situation.facts.peers.is_some());
+}
+
+#[test]
+fn a_pod_may_still_land_after_an_actor_has_ended_unless_its_member_was_waiting() {
+    for (is_waiting, is_in_doubt) in [(false, true), (true, false)] {
+        let (mut pair, later) = (Pair::new(), NOW + MINUTE);
+        let member = MemberView { waiting: is_waiting, ..pair.cached.members[0].member.clone() };
+        pair.memory.member_mut(&pair.uid).observe(&member, None);
+        pair.edit(|cached| drop(cached.members.remove(0)));
+        let s = pair.memory.situation(&pair.cached, later).unwrap();
+        assert_eq!(s.pods_in_doubt_until > later, is_in_doubt);
+    }
 }

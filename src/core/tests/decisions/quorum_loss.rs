@@ -218,6 +218,16 @@ fn the_ready_pod_of_a_member_without_a_leader_holds_a_recovery_back_only_beside_
 }
 
 #[test]
+fn pods_that_are_still_ready_from_before_the_loss_do_not_cancel_a_recovery_when_they_fall_silent() {
+    let mut s = under_way(Phase::Fencing);
+    let stopping = Presence::Present(PodView { deleting: true, ..pod(1) });
+    s.members = vec![cut_off(0), MemberFacts { pod: stopping, ..cut_off(1) }, lost(2), lost(3), lost(4)];
+    assert_eq!(recorded(&s), Some(Phase::Fencing));
+    s.members[2] = MemberFacts { pod: Presence::Present(PodView { deleting: true, ..pod(2) }), ..cut_off(2) };
+    assert_eq!(recorded(&s), Some(Phase::Cancelled), "a quorum of Pods is Ready");
+}
+
+#[test]
 fn a_version_whose_flag_keeps_learners_is_refused_even_if_it_is_forced() {
     for (version, safe) in [
         ((3, 5, 24), false),
@@ -747,6 +757,7 @@ fn even_a_forced_recovery_waits_and_says_why_until_the_revision_is_raised_or_the
     insisted.cluster.recover_from = Some(LENIENT.into());
     let again = report(&insisted).record.recovery.unwrap();
     assert_eq!((again.request.as_str(), again.phase), (LENIENT, Phase::Rewriting));
+    assert_eq!(again.revision_not_raised.as_deref(), Some("no image"), "the next Pod has no agent");
 
     s.members[0].pod = Presence::Present(rewritten(0));
     assert_eq!((why(&s), recorded(&s)), (None, Some(Phase::Returning)), "that attempt has raised it");

@@ -113,7 +113,7 @@ fn a_lower_quota_waits_for_probes_that_began_after_the_window_opened() {
     memory.situation(&objects, NOW);
     let before = memory.signals();
     let probed_after = |memory: &mut etcd_operator_core::memory::ClusterMemory, member, signals| {
-        let mut own = memory.member_memory(member, NOW);
+        let mut own = memory.member_memory(member);
         own.probed_after(signals);
         memory.on_member_report(member, own)
     };

@@ -436,7 +436,7 @@ impl Operator {
                 signals: 0,
                 reconciler: MemberReconciler::new(
                     o.view.name.clone(),
-                    self.memory.member_memory(&o.view.uid, now),
+                    self.memory.member_memory(&o.view.uid),
                 ),
                 pending: None,
                 slow_until: None,

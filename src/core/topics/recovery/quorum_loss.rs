@@ -47,7 +47,7 @@ pub const SAFE_3_6: EtcdVersion = EtcdVersion::new(3, 6, 6);
 /// Maximum length of a request: a member's name and a few words. It is kept in the status.
 pub const LONGEST_REQUEST: usize = 200;
 
-/// How long the other members' Pods may take to go before the request counts as blocked.
+/// How long the other members may take to stop before the request counts as blocked.
 const TERMINATION: Duration = Duration::from_secs(20);
 
 /// Word in a request that allows a recovery although another member may have more data.
@@ -225,9 +225,8 @@ pub(crate) fn request(s: &ClusterSituation) -> Option<Request> {
     if is_refused || begun.is_some_and(|r| r.phase != Phase::Fencing) {
         return None;
     }
-    let has_pods = |r| others(s, r).any(|m| !matches!(m.pod, Presence::Absent));
     let progress = || match begun {
-        Some(r) if has_pods(r) && s.now.since(r.begun) >= TERMINATION => Progress::Blocked(message(s, r)),
+        Some(r) if s.now.since(r.begun) >= TERMINATION => Progress::Blocked(message(s, r)),
         None if matches!(admit(s, request), RecoveryCheck::NotYet) => {
             Progress::Blocked("the operator cannot tell whether the members have a quorum".to_owned())
         }
@@ -285,7 +284,7 @@ fn advance(s: &ClusterSituation, mut r: Recovery) -> Recovery {
     }
     match r.phase {
         // Quorum came back before any member was removed.
-        Phase::Fencing if s.serving() > 0 || sees_quorum(s).is_some() => return cancelled(s, r),
+        Phase::Fencing if has_quorum_again(s, &r) => return cancelled(s, r),
         Phase::Fencing if fencing::holds(s, others(s, &r)) => r.phase = Phase::Rewriting,
         Phase::Rewriting => {
             r.revision_not_raised = revision_not_raised(s, &r);
@@ -301,6 +300,15 @@ fn advance(s: &ClusterSituation, mut r: Recovery) -> Recovery {
         Phase::Fencing | Phase::Returning | Phase::Recovered | Phase::Cancelled => {}
     }
     r
+}
+
+/// Whether the quorum has returned since the request. The survivor's Pod, and one that the fence stops, may still be Ready from before
+/// the loss. They stop saying that they have no leader as soon as they miss a probe.
+fn has_quorum_again(s: &ClusterSituation, r: &Recovery) -> bool {
+    let runs = |m: &&MemberFacts| m.pod.present().is_some_and(|pod| !pod.deleting);
+    s.serving() > 0
+        || s.is_quorum(is_ready)
+        || others(s, r).filter(runs).any(|m| is_ready(m) && !has_no_leader(m))
 }
 
 /// Whether another recovery Pod may still appear. Its etcd would drop a member that has joined.
@@ -395,15 +403,16 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
     left_behind.extend(s.former.iter().filter(barred).map(|f| f.name.clone()));
     // If another member may have started with the flag, there is no way back: that member may be a cluster of its own by
     // now.
-    let flagged = active(s).is_some_and(|r| r.phase == Phase::Rewriting);
+    let flagged = active(s).filter(|r| r.phase == Phase::Rewriting);
+    let same_survivor = flagged.filter(|r| r.survivor == m.member.name);
     RecoveryCheck::Accepted(Recovery {
         request: request.to_owned(),
         survivor: m.member.name.clone(),
-        phase: if flagged { Phase::Rewriting } else { Phase::Fencing },
+        phase: if flagged.is_some() { Phase::Rewriting } else { Phase::Fencing },
         reached: m.probe.status().map(|status| (status.term, status.raft_index)),
         others,
         left_behind,
-        revision_not_raised: None,
+        revision_not_raised: same_survivor.and_then(|r| r.revision_not_raised.clone()),
         begun: s.now,
         ended: None,
     })
@@ -455,11 +464,16 @@ fn is_lost(m: &MemberFacts) -> bool {
 /// The kubelet takes 15 s to notice a lost quorum. So a member that says that it has no leader counts only while the Ready Pods
 /// are a quorum, as in an election.
 fn sees_quorum(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let is_ready =
-        |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.ours && pod.ready && !pod.is_recovery);
-    let has_no_leader = |m: &MemberFacts| m.probe.status().is_some_and(|status| status.leader.is_none());
     let counts = |m: &&MemberFacts| is_ready(m) && (!has_no_leader(m) || s.is_quorum(is_ready));
     s.members.iter().filter(counts).max_by_key(|m| matches!(m.probe, Probe::Silent { .. }))
+}
+
+fn is_ready(m: &MemberFacts) -> bool {
+    m.pod.present().is_some_and(|pod| pod.ours && pod.ready && !pod.is_recovery)
+}
+
+fn has_no_leader(m: &MemberFacts) -> bool {
+    m.probe.status().is_some_and(|status| status.leader.is_none())
 }
 
 /// Why another member may have more data than this one.
@@ -500,7 +514,9 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 .map(|m| m.member.name.as_str())
                 .collect();
             if there.is_empty() {
-                return format!("recovery from member {name}: the other members stop");
+                return format!(
+                    "recovery from member {name}: the other members stop. If that lasts, see the operator's log"
+                );
             }
             format!(
                 "recovery from member {name}: the other members stop. The operator waits until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",

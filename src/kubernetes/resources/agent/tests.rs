@@ -306,10 +306,11 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert!(matches!(seen(&pod, "install-tools", no_image), (false, _, Some(NotRaised::Blocked(_)))));
     assert!(matches!(seen(&plain, "etcd", running.clone()), (true, _, Some(NotRaised::Skipped(_)))));
 
-    // The Pod of a recovery that 15dba874 has begun.
+    // The agent of 15dba874 let etcd start after a failure.
     let mut earlier = plain.clone();
     earlier["spec"]["initContainers"] = json!([{"name": "install-tools"}, {"name": "raise-revision"}]);
-    assert_eq!(seen(&earlier, "etcd", running), (true, true, None));
+    assert!(crate::convert::observed::pod(&serde_json::from_value(earlier.clone()).unwrap(), &member).ended);
+    assert_eq!(seen(&earlier, "etcd", running), (false, false, None));
     assert_eq!(seen(&earlier, "etcd", ended(0, "")), (false, false, None));
 }
 
