@@ -211,12 +211,15 @@ fn symptom(m: &MemberFacts) -> Symptom {
 }
 
 /// Why the member is not healthy. A broken link counts against the end that has failed or has an abandoned revision, if only one does.
+/// If both do, it does not count against one that is leaving, because that member gets no new Pod.
 pub(super) fn unhealthy<'a>(s: &'a ClusterSituation, m: &'a MemberFacts) -> Option<Unhealthy<'a>> {
     let is_suspect = |end: &MemberFacts| {
         end.has_failed() || (health::has_new_settings(s, end) && !health::has_target(s, end))
     };
-    let is_of_other = |link: &Direction<'_>| is_suspect(link.from) || is_suspect(link.to);
-    health::unhealthy_without(s, m, |link| !is_suspect(m) && is_of_other(link))
+    let is_of_other = |link: &Direction<'_>| {
+        [link.from, link.to].iter().any(|end| end.member.name != m.member.name && is_suspect(end))
+    };
+    health::unhealthy_without(s, m, |link| !(is_suspect(m) && m.member.stays()) && is_of_other(link))
 }
 
 /// Whether the member has failed with its present spec. Without a quorum, one that is leaving is needed, and a new one cannot

@@ -222,7 +222,7 @@ impl Rollout<'_> {
         let lacks_target =
             |other: &&Member| other.revision != Target || other.state == Permitted { changes_revision: true };
         let mut outdated = self.members.iter().filter(lacks_target);
-        // The voters' old Pods may take the room that a new member needs. A voter shows whether the target works, unless a crash has.
+        // The voters' old Pods may take the room that a new member needs. So a voter tries the target, unless the joiner has crashed with it.
         if m.joining
             && !m.crashed
             && ((self.has_spare && self.may_restart)
@@ -346,8 +346,10 @@ impl Rollout<'_> {
     }
 
     /// A member that is down takes a fresh edit at once, because the edit may be its cure. In a retry, a member with the last good
-    /// revision waits until it has failed. It does not wait if a quorum serves and etcd has started with the target. Nor does it wait
-    /// for admission, once admission has made another member fail with that revision: that member would get every turn.
+    /// revision waits until it has failed. It does not wait if a quorum serves and etcd has started with the target.
+    ///
+    /// If admission stops the last good revision on two members, the failure of one counts for both. Otherwise the member that fails
+    /// sooner would get every turn.
     fn await_its_turn(&self, m: &Member) -> Option<Wait> {
         let has_gone_back = self.phase == Retry && m.revision == LastGood && !m.stale;
         let target_works = self.service != Service::NoQuorum && self.target_has_started();
@@ -375,7 +377,7 @@ impl Rollout<'_> {
         (is_early && self.members.iter().all(|m| m.revision == LastGood)).then_some(Wait::Backoff)
     }
 
-    /// A member that may be serving restarts only while all other voters are healthy, and no joiner has crashed with the target.
+    /// A member that may be serving restarts only while all other voters are healthy, and no other member has crashed with the target.
     fn await_healthy_voters(&self, n: usize) -> Option<Wait> {
         let warns = |(other, m): &(usize, &Member)| *other != n && m.crashed && m.revision == Target;
         let crashed = self.members.iter().enumerate().find(warns).map(|(other, _)| Wait::NotHealthy(other));
