@@ -123,16 +123,18 @@ pub(crate) fn is_ok(answer: &str) -> bool {
     answer.split(' ').nth(1) == Some("200")
 }
 
-/// Why etcd exited. Only the message and the error of a log entry are passed on, because other fields may hold keys.
+/// The message and the error of a line of etcd's log. Other fields may hold keys.
+pub(crate) fn describe_log_line(line: &str) -> Option<String> {
+    if line.starts_with("panic: ") {
+        return Some(line.to_owned());
+    }
+    let entry: Value = serde_json::from_str(line).ok()?;
+    let parts: Vec<&str> = ["msg", "error"].iter().filter_map(|field| entry[*field].as_str()).collect();
+    Some(parts.join(": "))
+}
+
+/// Why etcd exited.
 fn cause(ended: &Output) -> String {
-    let log = String::from_utf8_lossy(&ended.stderr);
-    let last = log.lines().rev().find_map(|line| {
-        if line.starts_with("panic: ") {
-            return Some(line.to_owned());
-        }
-        let entry: Value = serde_json::from_str(line).ok()?;
-        let parts: Vec<&str> = ["msg", "error"].iter().filter_map(|field| entry[*field].as_str()).collect();
-        Some(parts.join(": "))
-    });
+    let last = String::from_utf8_lossy(&ended.stderr).lines().rev().find_map(describe_log_line);
     format!("{} ({})", last.as_deref().unwrap_or("no reason given"), ended.status)
 }

@@ -30,7 +30,7 @@ use tokio::{
 
 use crate::{
     failure::Failure,
-    local_etcd::{POLL_INTERVAL, QUICK_ELECTION, get, is_ok},
+    local_etcd::{POLL_INTERVAL, QUICK_ELECTION, describe_log_line, get, is_ok},
     raft_index, revision,
 };
 
@@ -89,12 +89,13 @@ async fn run<T>(
     let pid = etcd.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let (pid, log) = pid.zip(etcd.stderr.take()).ok_or(io::ErrorKind::NotFound)?;
     let mut ended = pin!(async {
-        let mut lines = BufReader::new(log).lines();
+        let (mut lines, mut last) = (BufReader::new(log).lines(), None);
         while let Some(line) = lines.next_line().await? {
             let _ = writeln!(io::stderr(), "{line}");
             listen(&line);
+            last = describe_log_line(&line).or(last);
         }
-        etcd.wait().await
+        io::Result::Ok(format!("{} ({})", last.as_deref().unwrap_or("no reason given"), etcd.wait().await?))
     });
     let late = |what: &str| io::Error::other(format!("etcd did not {what} within {} s", TIMEOUT.as_secs()));
     let worked = async {
@@ -105,7 +106,7 @@ async fn run<T>(
         timeout(TIMEOUT, work).await.map_err(|_| late("report its index or take a raft snapshot"))?
     };
     let worked = tokio::select! {
-        status = &mut ended => return Err(io::Error::other(format!("etcd exited before it was ready ({})", status?))),
+        why = &mut ended => return Err(io::Error::other(format!("etcd exited before it was ready: {}", why?))),
         worked = worked => worked,
     };
     kill_process(pid, Signal::TERM)?;

@@ -599,7 +599,8 @@ pub(crate) fn delete_pod(pod: &PodView, why: Reason) -> MemberAction {
     }
 }
 
-/// Deletes the Pod of a member that takes no writes. With an open watch, etcd would take 7 s to shut down.
+/// Deletes a Pod with the shortest grace period, which the kubelet stretches to about 3 s. With an open watch, etcd would take 7 s to
+/// shut down.
 pub(crate) fn kill_pod(pod: &PodView, why: Reason) -> MemberAction {
     MemberAction::DeletePod { pod_uid: pod.uid.clone(), ready: pod.ready, grace: Some(1), why }
 }

@@ -388,8 +388,9 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
             interrupt().filter(|_| memory.interrupted_at != Some(s.compacted)).or(Some(DefragAction::Recount))
         }
         NospaceStep::Defragment(_) if awaits_restarted(s) => None,
+        // The backoff ends when less data is in use, which only a recount shows.
         NospaceStep::Defragment(m) if memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m)) => {
-            None
+            Some(DefragAction::Recount)
         }
         NospaceStep::Defragment(_) if s.snapshot.is_some() => interrupt(),
         NospaceStep::Defragment(m) => {

@@ -48,8 +48,10 @@ impl HttpService for ContentMd5 {
         *request.body_mut() = body.into();
         // The header must be signed.
         let credential = self.credentials.get_credential().await.map_err(failed)?;
+        let is_unsigned =
+            request.headers().get("x-amz-content-sha256").is_some_and(|it| it == "UNSIGNED-PAYLOAD");
         AwsAuthorizer::new(&credential, "s3", &self.region)
-            .with_sign_payload(request.uri().scheme_str() != Some("https"))
+            .with_sign_payload(!is_unsigned)
             .try_authorize(&mut request, None)
             .map_err(failed)?;
         self.client.execute(request).await

@@ -192,8 +192,15 @@ fn a_full_database_is_defragmented_if_that_makes_room_and_then_the_alarm_ends() 
         now: NOW + Duration::from_secs(seconds),
         ..s.clone()
     };
-    assert_eq!(relief(&at(&full_of(900), 599), &useless), None);
-    assert!(relief(&full_of(850), &useless).is_some(), "a user has deleted keys");
+    assert_eq!(
+        relief(&at(&full_of(900), 599), &useless),
+        Some(DefragAction::Recount),
+        "a user may have deleted keys"
+    );
+    assert!(
+        matches!(relief(&full_of(850), &useless), Some(DefragAction::Defragment { .. })),
+        "a user has deleted keys"
+    );
     assert!(matches!(relief(&at(&full_of(900), 600), &useless), Some(DefragAction::Defragment { .. })));
     assert_eq!(relief(&room, &useless), Some(DefragAction::EndAlarm), "a user has made room");
     assert_eq!(relief(&at(&room, 4), &ended), None, "the probes are from before");
@@ -220,7 +227,7 @@ fn each_failure_against_the_alarm_doubles_the_pause_and_what_helps_otherwise_is_
         assert!(told.contains("m0") && told.contains("no answer"), "{told}");
         assert!(told.contains(&format!("in {minutes} minutes")), "{told}");
         now = now + Duration::from_secs(minutes * 60);
-        assert_eq!(relief(&at(&s, Time(now.0 - 1)), &memory), None);
+        assert_eq!(relief(&at(&s, Time(now.0 - 1)), &memory), Some(DefragAction::Recount));
     }
     let early = |s: &ClusterSituation| relief(&at(s, Time(now.0 - 1)), &memory);
     assert!(
@@ -250,7 +257,7 @@ fn a_member_that_keeps_the_file_of_each_failed_try_gets_two_for_one_alarm() {
         assert_eq!(memory.ended(None, member, &change, end, s.now).unwrap().contains("db.tmp"), last);
         s.now = s.now + Duration::from_secs(100_000);
     }
-    assert_eq!(relief(&s, &memory), None);
+    assert_eq!(relief(&s, &memory), Some(DefragAction::Recount));
     memory.alarm_ended(NOW);
     assert!(matches!(relief(&s, &memory), Some(DefragAction::Defragment { .. })));
 }

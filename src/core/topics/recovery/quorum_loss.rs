@@ -533,7 +533,7 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
             }
             if let Some(why) = r.revision_not_raised.as_ref().filter(|_| !allows_old_revision(&r.request)) {
                 return format!(
-                    "recovery from member {name} waits, because the revision cannot be raised: {why}. The operator keeps trying. To continue without that step, run `kubectl etcd recover {} --from {name} --force --allow-old-revision`, and restart all clients that watch, or they may miss writes",
+                    "recovery from member {name} waits, because the revision cannot be raised: {why}. The operator keeps trying. If etcd exits on this member's data, choose another member or restore a backup. Otherwise, to continue without that step, run `kubectl etcd recover {} --from {name} --force --allow-old-revision`, and restart all clients that watch, or they may miss writes",
                     s.cluster.name
                 );
             }

@@ -127,7 +127,7 @@ async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does() {
     assert!(revision(&raise(&survivor)) > 1_000_000_000);
     fs::remove_dir_all(survivor.data()).unwrap();
     let said = try_raise(&survivor).unwrap_err();
-    assert!(said.contains("not raised: etcd exited before it was ready"), "{said}");
+    assert!(said.contains("not raised: etcd exited before it was ready: discovery failed"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
