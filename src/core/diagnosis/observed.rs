@@ -155,7 +155,8 @@ pub(super) fn others(s: &ClusterSituation, around: &Surroundings) -> Vec<Finding
     // An observer may be older than the operator, and know fewer versions.
     let own = halts(s).map(|halt| halt.notice(s)).filter(|(reason, _)| *reason != Reason::InvalidSpec);
     // It reads the EtcdMembers before etcd's list, so the operator may have added a learner in between.
-    let grows = around.operator == OperatorState::Running && s.members.len() < s.cluster.replicas;
+    let members = s.members.iter().filter(|m| !s.is_left_behind(&m.member.name)).count();
+    let grows = around.operator == OperatorState::Running && members < s.cluster.replicas;
     for (reason, message) in own.filter(|(reason, _)| !(grows && *reason == Reason::UnexplainedMember)) {
         let severity = if reason == Reason::ForeignClusterID { Severity::Outage } else { Severity::Warning };
         all.push(Finding::new(Rank::Halt, severity, reason, message));
