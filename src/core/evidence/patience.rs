@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::{
     etcd::{Alarm, quorum},
-    running::{STUCK, is_leaderless, stalled_for},
+    health::has_new_settings,
+    running::{STUCK, is_leaderless, stalled_for, up_with},
     situation::{ClusterSituation, MemberFacts},
     spec::Permit,
     view::PodView,
@@ -43,7 +44,15 @@ pub(super) fn for_blocked_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration
     let timeout = s.cluster.pending_timeout;
     let is_pending = m.pod.present().is_some_and(|pod| !pod.has_run());
     let round = if is_pending { ROUND.max(m.starts.set_up_in / 3) } else { ROUND };
-    if is_hurried(s, m) { timeout.min(round / turns) } else { timeout }
+    let least = if is_pending && waits_for_what_another_has_got(s, m) { STUCK } else { Duration::ZERO };
+    if is_hurried(s, m) { timeout.min(least.max(round / turns)) } else { timeout }
+}
+
+/// Whether the Pod has a node, and etcd runs with the same new settings elsewhere. Then its image or Secret exists, and is only late.
+fn waits_for_what_another_has_got(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    m.pod.present().is_some_and(|pod| pod.node.is_some())
+        && has_new_settings(s, m)
+        && up_with(s, m, &m.member.blueprint).next().is_some()
 }
 
 /// The time of a member whose Pod or image is refused.

@@ -187,6 +187,9 @@ impl World {
         if spec.differs_reversibly(&self.spec()) || spec.metadata != self.spec().metadata {
             self.start_yardstick_over();
         }
+        if spec.pod != self.spec().pod {
+            self.load().yardstick.replaced = (self.spec().pod, self.now);
+        }
         self.server.edit_cluster(|c| (c.view.blueprint, c.view.has_quota) = (spec, has_quota));
     }
 

@@ -622,7 +622,7 @@ mod slow {
             .map(|offset| OUTAGES.start + offset);
         let edits = [609, 1_940, 2_056, 2_963, 4_982, 8_122, 9_937, 11_957, 12_001, 14_585, 19_168]
             .map(|offset| EDITS.start + offset);
-        let slow = [8_159, 9_782, 15_371, 15_407, 16_463, 16_706, 17_759, 18_183, 18_859]
+        let slow = [2_843, 2_985, 8_159, 9_782, 15_371, 15_407, 16_463, 16_706, 17_759, 18_183, 18_859]
             .map(|offset| SLOW.start + offset);
         for seed in outages.into_iter().chain(edits).chain(slow) {
             if let Some(message) = schedule::run(seed, None).violation {

@@ -34,6 +34,8 @@ pub(crate) struct Yardstick {
     refused: Time,
     /// When a user or a fault last changed the world.
     disturbed: Time,
+    /// The Pod settings that the user's last edit has replaced, and when.
+    pub(crate) replaced: (String, Time),
     /// How much longer than [`QUICK_START`] a Pod may take.
     pub(crate) pod_delay: Duration,
     /// Whether the operator has given up a Pod in this outage that had a node and showed no failure.
@@ -221,7 +223,10 @@ impl World {
         let grows = voters.len() < cluster.replicas.min(3) || joins;
         let is_needed = !grows || (self.is_crowded() && next.blueprint.pod != CROWDS);
         let sizes = |blueprint: &Blueprint| (blueprint.quota, blueprint.snapshot_count);
-        let only_goes_back = ![&cluster.blueprint.pod, &pod.made_from.pod].contains(&&next.blueprint.pod)
+        let (replaced, at) = &self.load.as_ref().unwrap().yardstick.replaced;
+        let was_just_wanted = *replaced == next.blueprint.pod && self.now.since(*at) <= UNNOTICED;
+        let only_goes_back = !was_just_wanted
+            && ![&cluster.blueprint.pod, &pod.made_from.pod].contains(&&next.blueprint.pod)
             && sizes(&next.blueprint) == sizes(&pod.made_from);
         if !(voters.len() <= 2 && ((!only_goes_back && is_needed) || is_requested)) {
             self.violated(|| format!("yardstick 2: the restart of m{m} stops writes"));
