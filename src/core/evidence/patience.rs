@@ -37,20 +37,17 @@ fn is_hurried(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.is_voter(m) && (lacks_quorum(s) || holds_up_cure || (was_down && s.is_outside_window()))
 }
 
-/// The time of a Pod that has no node or shows a failure. It has no progress to lose, unless its volume or image were slow. Then the
-/// round takes a third of that time.
+/// The time of a Pod that has no node or shows a failure. It has no progress to lose.
 pub(super) fn for_blocked_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     let turns = u32::try_from(quorum(s.voters().count())).unwrap_or(u32::MAX);
     let timeout = s.cluster.pending_timeout;
-    let is_pending = m.pod.present().is_some_and(|pod| !pod.has_run());
-    let round = if is_pending { ROUND.max(m.starts.set_up_in / 3) } else { ROUND };
-    let least = if is_pending && waits_for_what_another_has_got(s, m) { STUCK } else { Duration::ZERO };
-    if is_hurried(s, m) { timeout.min(least.max(round / turns)) } else { timeout }
+    let turn = if waits_for_what_another_has_got(s, m) { STUCK } else { ROUND / turns };
+    if is_hurried(s, m) { timeout.min(turn) } else { timeout }
 }
 
 /// Whether the Pod has a node, and etcd runs with the same new settings elsewhere. Then its image or Secret exists, and is only late.
 fn waits_for_what_another_has_got(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    m.pod.present().is_some_and(|pod| pod.node.is_some())
+    m.pod.present().is_some_and(|pod| pod.node.is_some() && !pod.has_run())
         && has_new_settings(s, m)
         && up_with(s, m, &m.member.blueprint).next().is_some()
 }

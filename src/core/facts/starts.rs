@@ -1,7 +1,5 @@
 //! What this process has seen of a member's Pods, beyond the present one.
 
-use std::time::Duration;
-
 use crate::time::Time;
 
 /// How the member's Pods have started and crashed.
@@ -12,8 +10,6 @@ pub struct Starts {
     pub given_up: Vec<Time>,
     /// How many such Pods there have been.
     pub ever_given_up: u32,
-    /// How long the present Pod has taken for the stages behind it, with a node and without a failure. A new Pod would take as long.
-    pub set_up_in: Duration,
     /// When the member got its present revision. None if it had it before.
     pub revised: Option<Time>,
     /// When etcd last exited with the member's present revision.

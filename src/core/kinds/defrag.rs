@@ -12,6 +12,7 @@ use crate::{
     disk::MIB,
     etcd::{Alarm, Probe},
     guard::{Change, DefragThreshold},
+    health,
     history::Compaction,
     ids::{MemberId, MemberName, Uid},
     reason::Reason,
@@ -410,8 +411,8 @@ fn before_alarm(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragAct
     let m = remaining.min_by_key(|m| (s.is_leader(m), &m.member.name))?;
     let is_held = memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m));
     // An action hides what the cluster waits for.
-    let is_at_rest =
-        s.voters().all(|m| m.probe.serves()) && !matches!(cluster::next(s), ClusterDecision::Act(_));
+    let is_at_rest = s.voters().all(|m| m.probe.serves() && !health::has_crashed(s, m))
+        && !matches!(cluster::next(s), ClusterDecision::Act(_));
     let is_safe = is_at_rest && nospace::no_room_to_defragment(m).is_none();
     let threshold = DefragThreshold { min_free_space: quota / 20, size: quota, min_reclaim: quota / 20 };
     (is_safe && !is_held).then(|| ask(m, threshold, None))

@@ -74,9 +74,6 @@ impl StartsWatch {
         if self.revision.replace(revision).is_some_and(|before| before != revision) {
             (self.seen.revised, self.seen.crashed, self.seen.ran_out_of_memory) = (Some(now), None, false);
         }
-        if same.is_none() || serves {
-            self.seen.set_up_in = Duration::ZERO;
-        }
         let Some(pod) = pod else { return };
         // A new member exits until its peers know it, and a leaving one once it is removed. A crash before this process began
         // counts as one that has just happened.
@@ -88,9 +85,6 @@ impl StartsWatch {
             self.seen.ran_out_of_memory |= is_out_of_memory;
         }
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
-        if !serves && same.is_some_and(|last| last.quiet_since != quiet_since) {
-            self.seen.set_up_in += quiet_for;
-        }
         self.pod = Some(WatchedPod {
             uid: pod.uid.clone(),
             made_from: pod.made_from,
