@@ -1,6 +1,6 @@
 //! The agent's snapshot and restore beside etcdctl and etcdutl, all as processes of this machine.
 //!
-//! Part of `make bench-data`. `GIB` sets the size of the database (4).
+//! Part of `make bench-data`. `GIB` sets the size of the database (4). With `BENCH_TLS=0`, the object store has no TLS.
 
 use std::{
     process::Stdio,
@@ -27,7 +27,7 @@ async fn timed(command: &mut Command) -> Result<Duration> {
 }
 
 pub(crate) async fn bench() -> Result<Table> {
-    let (mut table, rig) = (Table::default(), Rig::open(true).await?);
+    let (mut table, rig) = (Table::default(), Rig::open(number("BENCH_TLS", 1) != 0).await?);
     let (mut etcd, mut client) = rig.etcd("source").await?;
     say("filling …");
     for n in 0..number("GIB", 4) * 8_192 {
