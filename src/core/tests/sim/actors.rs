@@ -424,7 +424,7 @@ impl Operator {
     }
 
     /// The members that have an actor.
-    pub(crate) fn actors(&mut self, now: Time) -> Vec<M> {
+    pub(crate) fn actors(&mut self) -> Vec<M> {
         let all = self.cache.members.iter().flatten().filter(|o| o.owned && self.guard.is_some());
         let all: Vec<_> = all.collect();
         self.actors.retain(|m, a| all.iter().any(|o| o.m == *m && o.view.uid == a.uid));

@@ -222,7 +222,7 @@ impl World {
         self.try_write();
         // The heartbeat reports a changed size.
         if let Some(mut op) = self.operator.take() {
-            op.actors(self.now).into_iter().for_each(|m| _ = op.probe_member(self, m));
+            op.actors().into_iter().for_each(|m| _ = op.probe_member(self, m));
             self.operator = Some(op);
         }
     }

@@ -77,7 +77,10 @@ impl World {
         if self.restores.is_some() {
             let is_asked =
                 view.in_place.as_ref().is_some_and(|request| request.replaces == self.cluster_id());
-            return if is_asked { () } else { self.ask_restore(self.cluster_id()) };
+            if !is_asked {
+                self.ask_restore(self.cluster_id());
+            }
+            return;
         }
         let voters = self.voters();
         let Some(survivor) = self.chance.pick(&voters).filter(|_| voters.len() > 1) else { return };

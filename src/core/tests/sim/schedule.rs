@@ -286,7 +286,7 @@ fn operator(w: &mut World) {
                 }
             }
             _ => {
-                let all = op.actors(w.now);
+                let all = op.actors();
                 let Some(m) = w.chance.pick(&all) else { return };
                 if w.chance.percent(60) {
                     op.probe_member(w, m);
@@ -392,7 +392,7 @@ pub(crate) fn round(w: &mut World) -> bool {
             }
         }
         moved |= op.maintain(w);
-        for m in op.actors(w.now) {
+        for m in op.actors() {
             // Who was granted a restart does not use it at once.
             if w.tempts == Some(Mutant::GrantLost) && w.chance.percent(50) {
                 // An actor that is kept from its turn does not stand still.
