@@ -278,6 +278,16 @@ fn history_does_not_fill_a_volume_that_is_smaller_than_the_quota() {
 }
 
 #[test]
+fn a_wal_that_can_fill_the_volume_by_itself_costs_no_history() {
+    let mut s = healthy(3);
+    (s.cluster.has_quota, s.largest_file) = (true, Some(2 * MIB));
+    for m in &mut s.members {
+        (pvc_of(m).capacity, m.member.blueprint.wal) = (Some(ROOMY_VOLUME), Some(15 * 64 * MIB));
+    }
+    assert_eq!(limits(&s).unwrap().quota / MIB, 2_048);
+}
+
+#[test]
 fn the_alarm_ends_with_less_room_if_history_had_filled_the_database() {
     let mut s = healthy(3);
     fill(&mut s, 1_945);

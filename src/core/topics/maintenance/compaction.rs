@@ -48,11 +48,13 @@ pub fn limits(s: &ClusterSituation) -> Option<Limits> {
     })
 }
 
-/// The member's quota, or less if its volume would be full first.
+/// The member's quota, or less if its volume would be full first. No compaction saves a volume that the WAL alone can fill.
 fn largest_size(s: &ClusterSituation, m: &MemberFacts) -> u64 {
     let enforced =
         volume(m).filter(|volume| s.largest_file.is_some_and(|file| disk::may_be_enforced(*volume, file)));
-    let of_volume = enforced.map(|volume| disk::largest_file(volume, m.member.blueprint.wal_bytes()));
+    let wal = m.member.blueprint.wal_bytes();
+    let holds_data = |volume: &u64| disk::quota_for(*volume, wal).is_some();
+    let of_volume = enforced.filter(holds_data).map(|volume| disk::largest_file(volume, wal));
     let lower = pod_budget::quota(s, m).or(of_volume).filter(|_| !s.has_alarm(Alarm::NoSpace));
     lower.map_or(m.quota(), |lower| lower.min(m.quota()))
 }
