@@ -191,6 +191,11 @@ impl Platform {
             self.stop(uid);
             return crashes("the machine is broken", 6);
         }
+        let succeeded = || with_ip(status(false, json!({"terminated": {"exitCode": 0}})));
+        let raises_revision = container["command"][1] == "raise-revision";
+        if raises_revision && state["terminated"]["exitCode"] == 0 {
+            return succeeded();
+        }
         if serves().is_none() {
             let pvc = claim(pod).map(|name| find(objects, "PersistentVolumeClaim", name));
             let failure = self.api.state().bad.as_mut().and_then(|bad| {
@@ -227,6 +232,10 @@ impl Platform {
             }
             if let Err(message) = self.boot(pod, member, volume, ip) {
                 return crashes(&message, 1);
+            }
+            if raises_revision {
+                self.stop(uid);
+                return succeeded();
             }
         }
         with_ip(status(serves() == Some(true), json!({"running": {}})))
