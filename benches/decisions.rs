@@ -214,6 +214,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
         padding: 0,
         snapshot: None,
         to_defragment: Vec::new(),
+        defrag_is_due: false,
         compaction: Default::default(),
         largest_file: None,
         login: Default::default(),

@@ -51,6 +51,9 @@ impl Maintenance {
     ) -> Option<Duration> {
         status::publish_refusal(scope, "an EtcdDefrag", &mut self.status_writes.backoff);
         let step = self.reconciler.step(defrags, s);
+        if scope.memory.set_defrag_due(step.is_due) {
+            scope.me.wake();
+        }
         let delays = [
             self.exclusion.step(scope, step.exclusion, s.now),
             step.status.and_then(|(defrag, progress)| self.write_status(scope, &defrag, &progress, s.now)),

@@ -130,6 +130,19 @@ pub(crate) fn has_both_ends(s: &ClusterSituation, link: &BrokenLink) -> bool {
     [&link.from, &link.to].iter().all(|end| s.member(end).is_some_and(|m| !(m.is_down() && m.is_stalled())))
 }
 
+/// Whether the member leads, and may find no successor until a voter has left settings with which it cannot reach another.
+pub(crate) fn awaits_successor(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let must_leave = |end: &MemberFacts| {
+        let is_unwanted = s.cluster.recorded.pause().is_some() || !has_target(s, end);
+        end.member.stays() && end.has_failed() && has_new_settings(s, end) && is_unwanted
+    };
+    let mut links = s.cluster.recorded.broken_links.iter().map(|link| [&link.from, &link.to]);
+    s.is_leader(m)
+        && links.any(|ends| {
+            !ends.contains(&&m.member.name) && ends.iter().any(|end| s.member(end).is_some_and(must_leave))
+        })
+}
+
 /// The links for which an edit that begins now is not to blame. Without a quorum, none is known to work.
 pub(crate) fn broken_before(s: &ClusterSituation) -> Vec<BrokenLink> {
     let all = s.voters().flat_map(|from| s.voters().map(move |to| (&from.member.name, &to.member.name)));

@@ -201,7 +201,7 @@ pub(crate) fn must_run(s: &ClusterSituation, m: &MemberFacts) -> bool {
     m.member.stays() || (listed() && !s.is_left_behind(&m.member.name) && !m.member.memory)
 }
 
-/// Whether the member was to go back because it was down, serves in its previous Pod after all, and cannot be spared.
+/// Whether the member was to go back because it was down, serves in its previous Pod after all, and cannot be spared or gets no other Pod.
 pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
     // An older permit was given for another spec, and is withdrawn.
     let goes_back = |permit: &Permit| {
@@ -211,7 +211,7 @@ pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
         && m.member.permit.as_ref().is_some_and(goes_back)
         && m.awaits_restart()
         && m.probe.serves()
-        && !s.has_spare_voter()
+        && (!s.has_spare_voter() || m.keeps_its_pod())
 }
 
 /// Whether a voter that the operator has restarted is about to be back.

@@ -272,6 +272,8 @@ pub struct ClusterSituation {
     pub snapshot: Option<String>,
     /// See [`crate::kinds::defrag::pending`].
     pub to_defragment: Vec<MemberName>,
+    /// Whether a defragmentation is about to begin, and waits for the PDB to allow no eviction.
+    pub defrag_is_due: bool,
     /// The state of the operator's compaction.
     pub compaction: Compaction,
     /// Bytes of the largest database file, by each member's last answer to this process.

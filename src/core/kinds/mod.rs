@@ -2,6 +2,7 @@
 
 pub mod continuous;
 pub mod defrag;
+pub mod defrag_evictions;
 pub mod defrag_exclusion;
 pub mod defrag_policy;
 pub mod file_check;

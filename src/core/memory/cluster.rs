@@ -139,6 +139,7 @@ impl ClusterMemory {
             sizes_outdated: false,
             metadata_drift: observed.metadata_drift.clone(),
             to_defragment: Vec::new(),
+            defrag_is_due: own.defrag_is_due,
             members,
             staged,
             waiting,

@@ -118,6 +118,11 @@ impl ClusterMemory {
         self.set(|all| &mut all.supervisor.compaction, state)
     }
 
+    /// Records whether a defragmentation is about to begin. Returns whether that has changed.
+    pub fn set_defrag_due(&mut self, is_due: bool) -> bool {
+        self.set(|all| &mut all.supervisor.defrag_is_due, is_due)
+    }
+
     /// Records the members' hashes. Empty once they are outdated.
     pub fn compared(&mut self, hashes: Vec<KvHash>) {
         self.set(|all| &mut all.supervisor.hashes, hashes);

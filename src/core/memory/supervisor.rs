@@ -28,6 +28,8 @@ pub(super) struct SupervisorPart {
     pub rollout_held: bool,
     pub login: Login,
     pub compaction: crate::history::Compaction,
+    /// See [`crate::situation::ClusterSituation::defrag_is_due`].
+    pub defrag_is_due: bool,
     pub hashes: Vec<KvHash>,
     /// The EtcdSnapshot that is being taken.
     pub snapshot: Option<String>,

@@ -9,6 +9,7 @@ use crate::{
     ids::{MemberName, Uid},
     kinds::{
         defrag::{DefragAction, DefragMemory, DefragQueue, Progress, next},
+        defrag_evictions::Evictions,
         defrag_exclusion::Exclusion,
     },
     situation::ClusterSituation,
@@ -22,6 +23,8 @@ pub struct DefragStep {
     pub status: Option<(Uid, Progress)>,
     /// The member that the client Service is to leave out, or none, if that changes the Service.
     pub exclusion: Option<Option<MemberName>>,
+    /// See [`ClusterSituation::defrag_is_due`].
+    pub is_due: bool,
     /// The call to start.
     pub action: Option<DefragAction>,
     /// The time until a call that is not due yet.
@@ -33,6 +36,7 @@ pub struct DefragStep {
 pub struct DefragReconciler {
     memory: DefragMemory,
     exclusion: Exclusion,
+    evictions: Evictions,
     /// Set while a result is pending, and when the guard has said to wait.
     not_before: Time,
 }
@@ -41,8 +45,12 @@ impl DefragReconciler {
     /// Decides.
     pub fn step(&mut self, queue: &DefragQueue, s: &ClusterSituation) -> DefragStep {
         let next = next(queue, s, &self.memory);
-        let delay = self.exclusion.follow(s, &next).max(self.not_before.since(s.now));
-        let requeue = Some(delay).filter(|delay| next.action.is_some() && !delay.is_zero());
+        let delay = self.exclusion.follow(s, &next).max(self.evictions.follow(s, &next));
+        let (delay, closed_for) = (delay.max(self.not_before.since(s.now)), self.evictions.closed_for(s.now));
+        let awaited = Some(delay).filter(|delay| next.action.is_some() && !delay.is_zero());
+        // Early, so that a defragmentation which still waits keeps the PDB closed.
+        let requeue =
+            awaited.into_iter().chain(closed_for.map(|time| time.min(Duration::from_secs(2)))).min();
         let action = next.action.filter(|_| delay.is_zero());
         match &action {
             None => {}
@@ -56,7 +64,8 @@ impl DefragReconciler {
                 self.not_before = s.now + timeouts::GUARD_REQUEST;
             }
         }
-        DefragStep { status: next.status, exclusion: self.exclusion.change(s), action, requeue }
+        let (exclusion, is_due) = (self.exclusion.change(s), closed_for.is_some());
+        DefragStep { status: next.status, exclusion, is_due, action, requeue }
     }
 
     /// Records the guard's answer about this member and EtcdDefrag. Returns the message of an Event about a failure.
@@ -69,7 +78,10 @@ impl DefragReconciler {
     ) -> Option<String> {
         self.not_before = now;
         let (reason, delay) = match answer {
-            Answer::Defragmented(outcome) => return self.memory.ended(of, member, change, outcome, now),
+            Answer::Defragmented(outcome) => {
+                self.evictions.open();
+                return self.memory.ended(of, member, change, outcome, now);
+            }
             Answer::Done => return None,
             // Leadership has been transferred.
             Answer::Wait { reason, again } if again.is_zero() => (reason, again),

@@ -407,6 +407,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
         padding: 0,
         snapshot: None,
         to_defragment: Vec::new(),
+        defrag_is_due: false,
         compaction: Default::default(),
         largest_file: None,
         login: Default::default(),

@@ -93,10 +93,12 @@ impl Operator {
         let (Some(s), Some(guard)) = (self.memory.situation(&seen, w.now), &mut self.guard) else {
             return false;
         };
-        let compacted = self.maintenance.compaction.step(w, &s, &seen);
+        let mut moved = self.maintenance.compaction.step(w, &s, &seen);
         self.memory.set_compaction(self.maintenance.compaction.compactor.state());
         let queue = DefragQueue { defrags: self.maintenance.queue.clone(), ..DefragQueue::default() };
         let next = self.maintenance.reconciler.step(&queue, &s);
+        // The PDB is about to close, or to open again.
+        moved |= self.memory.set_defrag_due(next.is_due);
         let cached = |uid: &Uid| queue.defrags.iter().find(|defrag| defrag.uid == *uid);
         let written = next
             .status
@@ -111,7 +113,7 @@ impl Operator {
                 // Nothing in the world shows that this work is left.
                 let prevents_alarm = of.is_none() && !w.has_alarm();
                 self.maintenance.asked_for = of;
-                return prevents_alarm || written || compacted;
+                return prevents_alarm || written || moved;
             }
             Some(DefragAction::EndAlarm) => {
                 let serves = |p: &&Process| w.etcd.serves(p) && Some(p.instance) == w.main_instance();
@@ -127,7 +129,7 @@ impl Operator {
             // Sizes are always up to date here.
             Some(DefragAction::Recount | DefragAction::InterruptSnapshot(_)) | None => {}
         }
-        written || compacted
+        written || moved
     }
 
     /// The guard sends the call. Returns whether it was sent.

@@ -619,12 +619,15 @@ mod slow {
     #[test]
     fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
         let outages = [
-            919, 1_772, 4_019, 4_097, 4_286, 5_536, 5_625, 7_002, 7_697, 11_933, 12_394, 12_633, 12_828,
-            13_765,
+            919, 1_772, 4_019, 4_097, 4_286, 5_536, 5_625, 7_002, 7_697, 9_954, 11_933, 12_394, 12_633,
+            12_828, 13_765,
         ]
         .map(|offset| OUTAGES.start + offset);
-        let edits = [609, 1_940, 2_056, 2_963, 4_982, 5_838, 8_122, 9_937, 11_957, 12_001, 14_585, 19_168]
-            .map(|offset| EDITS.start + offset);
+        let edits = [
+            609, 1_940, 2_056, 2_963, 4_982, 5_838, 6_773, 6_879, 8_122, 9_574, 9_937, 10_678, 11_957,
+            12_001, 13_755, 14_585, 19_168,
+        ]
+        .map(|offset| EDITS.start + offset);
         let slow = [2_843, 2_985, 4_059, 4_925, 8_159, 9_782, 15_407, 16_463, 16_706, 17_759, 18_183, 18_859]
             .map(|offset| SLOW.start + offset);
         for seed in outages.into_iter().chain(edits).chain(slow) {

@@ -87,9 +87,14 @@ pub(crate) fn can_spare_one(s: &ClusterSituation) -> bool {
     (quorum(voters)..voters).contains(&min_available) && hidden_weakness(s).is_none()
 }
 
+/// Whether the operator's PDB may allow an eviction.
+pub(crate) fn is_open(s: &ClusterSituation) -> bool {
+    matches!(s.pdb, PdbState::Present { min_available, .. } if min_available < s.voters().count())
+}
+
 /// Why no voter can be spared although all Pods may be Ready.
 fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
-    if s.members.iter().any(|m| m.defragmenting) {
+    if s.defrag_is_due || s.members.iter().any(|m| m.defragmenting) {
         return Some("a member is being defragmented");
     }
     if s.voters().any(|m| lost_copy::blocks_start(s, m)) {

@@ -5,7 +5,7 @@ use crate::{
     etcd::Alarm,
     evidence::lost_copy,
     guard::Change,
-    health::{awaits_growth, is_on_probation, is_young, unready_sidecar},
+    health::{awaits_growth, awaits_successor, is_on_probation, is_young, unready_sidecar},
     reason::Reason,
     running::{awaits_restarted, has_come_back, is_out, predates_spec, runs_elsewhere},
     situation::{ClusterSituation, MemberFacts, MemberSituation, RestartMethod},
@@ -29,8 +29,12 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     // Once the new member has stalled, the policy decides again whether the restart is worth a stop of writes. It has not decided
     // that for a member that was down.
     let grows_first = !cures && awaits_growth(s, !permit.was_down());
-    let waits =
-        (edited || is_second || grows_first) && stays_due && predates_spec(m, pod) && m.probe.serves();
+    // The guard would refuse it, while its permit keeps the cure from the others.
+    let goes_later = awaits_successor(s, m);
+    let waits = (edited || is_second || grows_first || goes_later)
+        && stays_due
+        && predates_spec(m, pod)
+        && m.probe.serves();
     let is_reverted = edited && permit.changes_spec() && pod.matches_spec;
     if (waits || is_reverted) && !pod.deleting {
         return RestartMethod::Withdraw;

@@ -34,7 +34,7 @@ pub(super) enum State {
     },
     /// Likewise, but the API server would refuse its next Pod. That counts as a failure.
     Refused,
-    /// It was to go back, but serves in its previous Pod after all, and its restart would stop writes.
+    /// It was to go back, but serves in its previous Pod after all, and its restart would stop writes or be refused.
     CameBack,
     /// It may still be serving: its Pod is terminating, or has not been probed.
     Unknown,
@@ -217,8 +217,12 @@ impl Rollout<'_> {
         self.members.iter().position(pauses).map(Step::Pause)
     }
 
-    /// Whether other members are to get the target before this member's failure counts.
+    /// Whether the target gets another chance before this member's failure counts.
     fn is_excused(&self, m: &Member) -> bool {
+        // It serves, and is about to try the target in a new Pod. Going back instead could stop writes for nothing.
+        if matches!(m.state, Impaired(_)) && m.stale && !m.held && !self.has_spare {
+            return true;
+        }
         let lacks_target =
             |other: &&Member| other.revision != Target || other.state == Permitted { changes_revision: true };
         let mut outdated = self.members.iter().filter(lacks_target);
@@ -352,7 +356,8 @@ impl Rollout<'_> {
     /// sooner would get every turn.
     fn await_its_turn(&self, m: &Member) -> Option<Wait> {
         let has_gone_back = self.phase == Retry && m.revision == LastGood && !m.stale;
-        let target_works = self.service != Service::NoQuorum && self.target_has_started();
+        // Without a quorum a joiner never counts as failed, and its promotion may be unrecorded.
+        let target_works = (self.service != Service::NoQuorum || m.joining) && self.target_has_started();
         let is_stopped = |other: &Member| other.revision == LastGood && other.state == Failed(Admission);
         let is_in_vain = m.state == Down(Admission) && self.members.iter().any(is_stopped);
         (has_gone_back && !target_works && !is_in_vain).then_some(Wait::KeepsItsTurn)
