@@ -32,10 +32,10 @@ spec:
     name: v1alpha2
     schema:
       openAPIV3Schema:
-        description: Puts the keys that an EtcdSnapshot with a prefix saved into an EtcdCluster in the same namespace, once.
+        description: Restores the keys under one prefix from a backup, once, while the EtcdCluster in the same namespace serves.
         properties:
           spec:
-            description: The file to restore, the target cluster and the target prefix.
+            description: The backup to restore, the target cluster and the target prefix.
             properties:
               clusterRef:
                 description: The EtcdCluster, in the same namespace.
@@ -45,25 +45,44 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-map-type: atomic
+              dryRun:
+                description: Only counts the keys that would change, in status.artifact.changes.
+                type: boolean
               existingKeys:
                 description: What happens if there are keys under the prefix.
                 enum:
                 - Refuse
+                - Keep
                 - Replace
                 type: string
+              keepWritesAfter:
+                description: A key that a client has written after this revision is left alone. Absent means the revision at which the restore begins.
+                format: int64
+                minimum: 1.0
+                type: integer
               prefix:
                 description: |-
-                  Target prefix, which replaces the prefix that the keys were saved from. It may be the same, and must end with a
-                  slash.
+                  The keys that begin with this text are restored, so /a includes /ab. For the file of a prefix it must end with a slash,
+                  and replaces the prefix that the keys were saved from.
                 maxLength: 256
-                pattern: ^[ -~]*$
+                pattern: ^[^\x00-\x1f\x7f]*$
                 type: string
                 x-kubernetes-validations:
-                - message: write only printable ASCII characters
-                  rule: self.matches("^[ -~]*$")
+                - message: write text without control characters
+                  rule: self.matches("^[^\\x00-\\x1f\\x7f]*$")
               source:
-                description: Where the file is. The key or path must be that of the file itself.
+                description: A folder of backups with a target, a snapshot of a whole cluster, or the file of an EtcdSnapshot with a prefix.
                 properties:
+                  allowMissingHash:
+                    description: |-
+                      Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
+                      value is not found. A file that has a hash is always verified.
+                    type: boolean
+                  allowPlaintext:
+                    description: |-
+                      Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
+                      although this cluster has neither mTLS nor auth.
+                    type: boolean
                   azure:
                     description: Azure Blob Storage.
                     properties:
@@ -204,6 +223,35 @@ spec:
                     - credentialsSecretRef
                     - endpoint
                     type: object
+                  target:
+                    description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
+                    properties:
+                      allowEmpty:
+                        description: 'With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.'
+                        type: boolean
+                      cluster:
+                        description: The EtcdCluster that was backed up, as name, namespace/name or cluster ID. Needed if the folder has backups of several.
+                        maxLength: 317
+                        minLength: 1
+                        type: string
+                      latest:
+                        description: The newest snapshot, with all revisions that were recorded after it.
+                        type: boolean
+                      revision:
+                        description: The state at this revision.
+                        format: int64
+                        minimum: 1.0
+                        type: integer
+                      time:
+                        description: The state at this time, or usually a second and at most five before. Needs a continuous backup.
+                        format: date-time
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'a target needs exactly one of latest: true, time and revision'
+                      rule: '(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1'
+                    - message: 'target.allowEmpty needs latest: true'
+                      rule: '!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)'
                 type: object
                 x-kubernetes-validations:
                 - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
@@ -218,12 +266,14 @@ spec:
               rule: self == oldSelf
             - message: clusterRef.name must name the EtcdCluster to restore into
               rule: has(self.clusterRef.name) && size(self.clusterRef.name) > 0
-            - message: 'prefix must be a name that ends with a slash: /a would include the keys of /ab'
-              rule: size(self.prefix) > 1 && self.prefix.endsWith('/')
-            - message: source.s3.key must be the exact key of the object
-              rule: '!has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)'
-            - message: source.pvc.subPath must be the exact path of the file in the volume
-              rule: '!has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)'
+            - message: prefix must not be empty. To restore all keys, use the EtcdCluster's restoreInPlace
+              rule: size(self.prefix) > 0
+            - message: source.s3.key must be the exact key of the object, or the source needs a target
+              rule: has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)
+            - message: source.pvc.subPath must be the exact path of the file in the volume, or the source needs a target
+              rule: has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)
+            - message: an empty folder must not empty the prefix. Remove source.target.allowEmpty
+              rule: '!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty'
           status:
             default:
               observedGeneration: -1
@@ -236,6 +286,42 @@ spec:
                     description: The revision of users and roles. Only in snapshots of a continuous backup with authentication.
                     format: int64
                     type: integer
+                  changes:
+                    description: What an EtcdPrefixRestore has done with the keys, or would do. Absent in an EtcdSnapshot.
+                    properties:
+                      changed:
+                        description: Keys that were overwritten.
+                        format: int64
+                        type: integer
+                      deleted:
+                        description: Keys that were deleted.
+                        format: int64
+                        type: integer
+                      leaseEnded:
+                        description: Keys that were left alone, because their lease has ended.
+                        format: int64
+                        type: integer
+                      returned:
+                        description: Keys that were absent, and are back.
+                        format: int64
+                        type: integer
+                      revisionBefore:
+                        description: The cluster's revision before the first write. Restoring the prefix to it undoes the restore.
+                        format: int64
+                        type: integer
+                      terminating:
+                        description: 'Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again.'
+                        format: int64
+                        type: integer
+                      unchanged:
+                        description: Keys that needed no write.
+                        format: int64
+                        type: integer
+                      writtenMeanwhile:
+                        description: Keys that were left alone, because a client wrote them during the restore.
+                        format: int64
+                        type: integer
+                    type: object
                   checkedAt:
                     description: When a Pod of its schedule last found the file. Absent with a continuous backup, whose recorder looks for the files.
                     format: date-time

@@ -103,7 +103,8 @@ pub use quantity::{bytes, canonical, thousandths};
 pub use recorded_spec::ClientTlsMode;
 pub use restore_in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
 pub use snapshot::{
-    EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, SnapshotArtifact, SnapshotPhase, SnapshotReport,
+    EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, KeyChanges, SnapshotArtifact, SnapshotPhase,
+    SnapshotReport,
 };
 pub use snapshot_schedule::{
     EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SampleRestore,

@@ -170,6 +170,14 @@ impl SnapshotLocation {
         (!secret.name.is_empty()).then_some((secret.name.as_str(), all))
     }
 
+    /// Has an object store read with this Secret.
+    pub fn set_credentials(&mut self, secret: &str) {
+        let reference = LocalObjectReference { name: secret.to_owned() };
+        self.s3.iter_mut().for_each(|s3| s3.credentials_secret_ref = reference.clone());
+        self.azure.iter_mut().for_each(|azure| azure.credentials_secret_ref = Some(reference.clone()));
+        self.gcs.iter_mut().for_each(|gcs| gcs.credentials_secret_ref = Some(reference.clone()));
+    }
+
     /// The name of the file of the EtcdSnapshot `name`.
     #[must_use]
     pub fn file_name(&self, name: &str) -> String {

@@ -5,9 +5,9 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{EtcdSnapshotStatus, SnapshotLocation};
+use crate::{EtcdSnapshotStatus, RestoreSource};
 
-/// The file to restore, the target cluster and the target prefix.
+/// The backup to restore, the target cluster and the target prefix.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 #[kube(
@@ -20,7 +20,7 @@ use crate::{EtcdSnapshotStatus, SnapshotLocation};
     status = "EtcdSnapshotStatus",
     derive = "PartialEq",
     category = "etcd",
-    doc = "Puts the keys that an EtcdSnapshot with a prefix saved into an EtcdCluster in the same namespace, once.",
+    doc = "Restores the keys under one prefix from a backup, once, while the EtcdCluster in the same namespace serves.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
     printcolumn(name = "Prefix", type_ = "string", json_path = ".spec.prefix"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
@@ -36,30 +36,41 @@ use crate::{EtcdSnapshotStatus, SnapshotLocation};
         .message("the spec cannot be changed. Create another EtcdPrefixRestore"),
     validation = Rule::new("has(self.clusterRef.name) && size(self.clusterRef.name) > 0")
         .message("clusterRef.name must name the EtcdCluster to restore into"),
-    validation = Rule::new("size(self.prefix) > 1 && self.prefix.endsWith('/')")
-        .message("prefix must be a name that ends with a slash: /a would include the keys of /ab"),
-    validation = Rule::new("!has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)")
-        .message("source.s3.key must be the exact key of the object"),
-    validation = Rule::new("!has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
-        .message("source.pvc.subPath must be the exact path of the file in the volume")
+    validation = Rule::new("size(self.prefix) > 0")
+        .message("prefix must not be empty. To restore all keys, use the EtcdCluster's restoreInPlace"),
+    validation = Rule::new("has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)")
+        .message("source.s3.key must be the exact key of the object, or the source needs a target"),
+    validation = Rule::new("has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
+        .message("source.pvc.subPath must be the exact path of the file in the volume, or the source needs a target"),
+    validation = Rule::new("!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty")
+        .message("an empty folder must not empty the prefix. Remove source.target.allowEmpty")
 )]
 pub struct EtcdPrefixRestoreSpec {
     /// The EtcdCluster, in the same namespace.
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub cluster_ref: LocalObjectReference,
 
-    /// Where the file is. The key or path must be that of the file itself.
-    pub source: SnapshotLocation,
+    /// A folder of backups with a target, a snapshot of a whole cluster, or the file of an EtcdSnapshot with a prefix.
+    pub source: RestoreSource,
 
-    /// Target prefix, which replaces the prefix that the keys were saved from. It may be the same, and must end with a
-    /// slash.
-    #[schemars(length(max = 256), regex(pattern = crate::patterns::ASCII_OR_EMPTY))]
+    /// The keys that begin with this text are restored, so /a includes /ab. For the file of a prefix it must end with a slash,
+    /// and replaces the prefix that the keys were saved from.
+    #[schemars(length(max = 256), regex(pattern = crate::patterns::PRINTABLE))]
     pub prefix: String,
 
-    /// What happens if there are keys under the prefix. Refuse changes nothing and fails. Replace deletes all of them first.
-    /// Absent means Refuse.
+    /// What happens if there are keys under the prefix. Refuse changes nothing and fails. Keep only brings back keys that are
+    /// absent. Replace makes the prefix what it is in the backup. Absent means Refuse.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existing_keys: Option<ExistingKeys>,
+
+    /// A key that a client has written after this revision is left alone. Absent means the revision at which the restore begins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub keep_writes_after: Option<i64>,
+
+    /// Only counts the keys that would change, in status.artifact.changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 /// What happens if there are keys under the prefix.
@@ -67,6 +78,8 @@ pub struct EtcdPrefixRestoreSpec {
 pub enum ExistingKeys {
     /// The restore fails and changes nothing.
     Refuse,
-    /// All of them are deleted, also those that are not in the file.
+    /// They stay as they are.
+    Keep,
+    /// They get the values of the backup. Those that it lacks are deleted.
     Replace,
 }

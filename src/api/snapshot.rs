@@ -130,6 +130,32 @@ pub struct SnapshotArtifact {
     /// Since when its schedule has found the file to be missing or replaced. No restore chooses such a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_since: Option<Time>,
+
+    /// What an EtcdPrefixRestore has done with the keys, or would do. Absent in an EtcdSnapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<KeyChanges>,
+}
+
+/// Numbers of keys in the restore of a prefix.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KeyChanges {
+    /// Keys that were absent, and are back.
+    pub returned: i64,
+    /// Keys that were overwritten.
+    pub changed: i64,
+    /// Keys that were deleted.
+    pub deleted: i64,
+    /// Keys that needed no write.
+    pub unchanged: i64,
+    /// Keys that were left alone, because a client wrote them during the restore.
+    pub written_meanwhile: i64,
+    /// Keys that were left alone, because their lease has ended.
+    pub lease_ended: i64,
+    /// Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again.
+    pub terminating: i64,
+    /// The cluster's revision before the first write. Restoring the prefix to it undoes the restore.
+    pub revision_before: i64,
 }
 
 /// The termination message of the snapshot agent. The kubelet copies it into the Pod's status, so it outlives the log.

@@ -51,8 +51,9 @@ pub fn main() -> ExitCode {
             .block_on(prefix::save(terminated()))
             .map_or_else(failed, |saved| prefix_done(json!(saved))),
         Some("record") => runtime.block_on(recorder::record(terminated())).map_or_else(failed, succeed),
-        Some("restore-prefix") => {
-            let outcome = runtime.block_on(until_terminated(prefix::restore(), "the keys were restored"));
+        Some(command @ ("restore-prefix" | "compare-prefix")) => {
+            let restore = prefix::restore(command == "compare-prefix");
+            let outcome = runtime.block_on(until_terminated(restore, "the keys were restored"));
             let refused = matches!(outcome, Err(Failure::Permanent(_)));
             let code = outcome.map_or_else(failed, prefix_done);
             // After any other exit code the kubelet starts another attempt, which might write while the status says Failed.
@@ -89,7 +90,7 @@ pub fn main() -> ExitCode {
             runtime.block_on(restore).map_or_else(restore_failed, restored)
         }
         other => fail(&format!(
-            "the command {:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, delete-snapshot, find-snapshot, check-snapshot, verify-snapshot, raise-revision, wait-to-join, install-tools and restore-agent",
+            "the command {:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, compare-prefix, delete-snapshot, find-snapshot, check-snapshot, verify-snapshot, raise-revision, wait-to-join, install-tools and restore-agent",
             other.unwrap_or_default()
         )),
     }

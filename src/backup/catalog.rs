@@ -1,6 +1,7 @@
 //! What a folder of backups has, read from the folder alone.
 
 pub(crate) mod chains;
+pub(crate) mod choice;
 pub(crate) mod entry;
 pub(crate) mod numbers;
 pub(crate) mod plan;
@@ -55,6 +56,10 @@ pub struct StoredSnapshot {
     pub recipients: Vec<String>,
     /// Whether it was taken under the CORRUPT alarm. No target chooses such a snapshot.
     pub corrupt: bool,
+    /// Its size before compression and encryption. None without them.
+    pub unpacked_bytes: Option<u64>,
+    /// The revision of users and roles. Only a continuous backup with authentication records it.
+    pub auth_revision: Option<u64>,
     /// None without an entry.
     pub(crate) checksum: Option<String>,
     pub(crate) protection: Protection,
@@ -126,6 +131,8 @@ impl StoredSnapshot {
             etcd_version: artifact.etcd_version,
             recipients,
             corrupt: artifact.corrupt_alarm,
+            unpacked_bytes: artifact.unpacked_bytes,
+            auth_revision: artifact.auth_revision,
             checksum: Some(artifact.checksum),
             ..found
         }))

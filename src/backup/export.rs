@@ -9,13 +9,13 @@ use std::{
 use etcd_operator_core::{kinds::windows::Target, time::Time};
 
 use crate::{
-    catalog::{Catalog, StoredSnapshot, entry::HashKv, plan::Plan},
-    failure::Failure,
-    fetch::{Fetched, fetch},
+    catalog::{Catalog, StoredSnapshot, entry::HashKv, plan::Plan, protection::Protection},
+    failure::{Failure, passing},
+    fetch::{self, Fetched, fetch},
     keys::Identities,
     location,
     rebuild::{Rebuild, Recorded},
-    settings::Settings,
+    settings::{Settings, env},
     time, users,
 };
 
@@ -26,6 +26,26 @@ pub fn parse_target(text: &str) -> Option<Target> {
         (_, Ok(revision)) => (revision > 0).then_some(Target::Revision(revision)),
         _ => time::parse(text).map(Target::Time),
     }
+}
+
+/// The same for the agent's variable.
+pub(crate) fn read_target(text: &str) -> Result<Target, Failure> {
+    parse_target(text)
+        .ok_or_else(|| Failure::Permanent(format!("the target {text:?} is not latest, a time or a revision")))
+}
+
+/// Makes `file` the snapshot that the agent's source names. Credentials may still be on their way, so their absence is not final.
+#[cfg(target_os = "linux")]
+pub(crate) async fn fetch_source(file: &Path) -> Result<Fetched, Failure> {
+    let (settings, checksum) = (env(), env().optional("SNAPSHOT_CHECKSUM"));
+    let source = location::source(settings).map_err(passing)?;
+    let mut fetched = fetch::link_or_fetch(&source, settings, checksum.as_deref(), file).await?;
+    match Protection::of_source(&*source, settings).await {
+        Ok(protection) => protection.check(&fetched.source, settings)?,
+        // The credentials may allow only the file itself.
+        Err(failure) => fetched.remarks += &format!(". Whether its cluster had TLS is not known: {failure}"),
+    }
+    Ok(fetched)
 }
 
 /// Writes the state at `target` to `file`, and returns what that state is. A second file beside it is used meanwhile.
@@ -96,6 +116,7 @@ async fn rebuild<'a>(
     let (mut fetched, snapshot) = fetch_base(catalog, &plan.bases, settings, &base).await?;
     let (mut rebuild, mut time) =
         (Rebuild::begin(&base, &fetched.source, revision, hash, file)?, snapshot.time);
+    rebuild.prefix.clone_from(&plan.prefix);
     // It is open, and its space is free as soon as the rebuild has read it.
     let _ = fs::remove_file(&base);
     if let Some(run) = plan.run {

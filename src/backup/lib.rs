@@ -1,7 +1,7 @@
 //! Stores backups and restores them. docs/backup-formats.md describes the files.
 //!
 //! The agent is a separate program, so that the operator needs no HTTP client for object stores. The plugin uses the parts
-//! that read a folder of backups: [`Catalog`], [`export`], [`audit`] and [`inspect`].
+//! that read a folder of backups: [`Catalog`], [`export`], [`history`], [`audit`] and [`inspect`].
 
 // Elsewhere, only those parts are built.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
@@ -17,12 +17,14 @@ mod expire;
 mod export;
 mod failure;
 mod fetch;
+pub mod history;
 mod inspect;
 mod integrity;
 mod keys;
 #[cfg(target_os = "linux")]
 mod local_etcd;
 mod location;
+mod object;
 mod pack;
 mod prefix;
 #[cfg(target_os = "linux")]
@@ -48,7 +50,7 @@ mod users;
 mod verify;
 
 pub use audit::{Audit, Progress, audit};
-pub use catalog::{Catalog, StoredSnapshot};
+pub use catalog::{Catalog, StoredSnapshot, choice::Choice};
 pub use export::{export, parse_target};
 pub use failure::Failure;
 pub use inspect::{Inspected, inspect};

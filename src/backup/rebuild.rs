@@ -5,7 +5,7 @@
 //! compaction at that revision.
 
 mod hash;
-mod survivors;
+pub(crate) mod survivors;
 
 use std::{
     collections::BTreeMap,
@@ -51,6 +51,8 @@ pub(crate) struct Recorded<'a> {
 }
 
 pub(crate) struct Rebuild {
+    /// Keys that do not begin with this are left out.
+    pub(crate) prefix: Vec<u8>,
     base: File,
     uri: String,
     /// The revision to end at.
@@ -97,6 +99,7 @@ impl Rebuild {
         let value =
             last.as_ref().map(|key| bolt::value(&file, b"key", key)).transpose().map_err(unreadable)?;
         Ok(Self {
+            prefix: Vec::new(),
             base: file,
             uri: uri.to_owned(),
             target,
@@ -222,7 +225,9 @@ impl Rebuild {
                 self.uri, pair.mod_revision
             )));
         }
-        if (self.boundary + 1..=self.target).contains(&pair.mod_revision) {
+        if (self.boundary + 1..=self.target).contains(&pair.mod_revision)
+            && pair.key.starts_with(&self.prefix)
+        {
             let is_last = self.survivors.is_last(&pair.key, pair.version == 1);
             self.take(&position, value, pair, is_last)
                 .map_err(|error| failure("write", &self.path, &error))?;
@@ -274,6 +279,9 @@ impl Rebuild {
             }
             let pair =
                 KeyValue::decode(value).map_err(|_| io::Error::other("one of its records is damaged"))?;
+            if !pair.key.starts_with(&self.prefix) {
+                return Ok(());
+            }
             // A compaction may have removed the deletion before a key was created again.
             let is_last = self.survivors.is_last(&pair.key, false);
             self.take(position, value, &pair, is_last)

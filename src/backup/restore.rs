@@ -14,11 +14,11 @@ use tokio::process::Command;
 
 use crate::{
     bolt,
-    catalog::{Catalog, protection::Protection},
+    catalog::Catalog,
     dry_run::dry_run,
-    export::{self, parse_target},
+    export::{self, fetch_source},
     failure::{Failure, failure, passing},
-    fetch::{Fetched, link_or_fetch},
+    fetch::Fetched,
     location, raft_index,
     revision::{self, Revisions},
     root_password,
@@ -29,7 +29,7 @@ use crate::{
 /// The variable with the minimum revision of the restored data. Only a restore in place sets it.
 const REVISION: &str = "RESTORE_REVISION";
 
-/// The variable with the password that root gets in the restored data. It is set only if the operator generates the password.
+/// The variable with the password that root gets in the restored data. A restore in place has it only if the operator generates it.
 const ROOT_PASSWORD: &str = "RESTORE_ROOT_PASSWORD";
 
 /// Copies this program to the shared volume, where the container with etcd's image runs it.
@@ -64,20 +64,9 @@ pub(crate) async fn restore() -> Result<String, Failure> {
 /// is not final.
 async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
     let Some(target) = optional("RESTORE_TARGET") else {
-        let source = location::source(env()).map_err(passing)?;
-        let mut fetched =
-            link_or_fetch(&source, env(), optional("SNAPSHOT_CHECKSUM").as_deref(), file).await?;
-        match Protection::of_source(&*source, env()).await {
-            Ok(protection) => protection.check(&fetched.source, env())?,
-            // The credentials may allow only the file itself.
-            Err(failure) => {
-                fetched.remarks += &format!(". Whether its cluster had TLS is not known: {failure}")
-            }
-        }
-        return Ok(Some(fetched));
+        return fetch_source(file).await.map(Some);
     };
-    let invalid = || Failure::Permanent(format!("the target {target:?} is not latest, a time or a revision"));
-    let target = parse_target(&target).ok_or_else(invalid)?;
+    let target = export::read_target(&target)?;
     let mut catalog = Catalog::for_restore(location::folder(env()).await.map_err(passing)?, env()).await?;
     if catalog.anything.is_none() && env().is_true("RESTORE_ALLOW_EMPTY") && optional(REVISION).is_none() {
         return Ok(None);

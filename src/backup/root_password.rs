@@ -1,7 +1,7 @@
-//! Gives root the cluster's generated password in restored data.
+//! Gives root the cluster's password in restored data.
 //!
-//! A generated password may be lost with its namespace, and no person has seen it. A backup must not depend on it. The password
-//! is set before etcd runs on the data, so authentication is never off.
+//! The old password may be lost with its namespace, and a clone must not need that of production. The password is
+//! set before etcd runs on the data, so authentication is never off.
 
 use std::{
     fs::{self, File},

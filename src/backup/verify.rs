@@ -61,7 +61,7 @@ async fn segments(previous: &str, file: &str) -> Result<String, Failure> {
             let hash = Entry::read(&*catalog.folder, file, own.bytes).await?.and_then(|entry| entry.hash_kv);
             let hash = hash.filter(|hash| Some(hash.revision) >= previous.revision);
             let revision = hash.map(|hash| hash.revision).or(own.revision);
-            let plan = Plan { bases: vec![previous], revision, run: Some(run), time: None };
+            let plan = Plan { bases: vec![previous], revision, run: Some(run), ..Plan::default() };
             let source =
                 self::run(async |path| export::write(&catalog, &plan, env(), hash, path).await).await?;
             let compared = if hash.is_some() { ", with the hash that the cluster computed" } else { "" };

@@ -1,10 +1,10 @@
 //! Reads and writes the keys of one prefix, in requests that stay small for the agent and for etcd.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use etcd_client::{
     Compare, CompareOp, DeleteOptions, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, PutOptions,
-    ResponseHeader, Txn, TxnOp,
+    ResponseHeader, Txn, TxnOp, TxnOpResponse,
 };
 use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
 
@@ -35,13 +35,15 @@ pub struct Entry {
     pub lease: i64,
     /// The TTL in seconds with which a write grants the lease if it is missing. 0 after a read.
     pub ttl: i64,
+    /// The revision of its last change. 0 if it does not exist, or was not read from etcd.
+    pub revision: i64,
 }
 
 impl Entry {
     fn of(pair: KeyValue) -> Self {
-        let lease = pair.lease();
+        let (lease, revision) = (pair.lease(), pair.mod_revision());
         let (key, value) = pair.into_key_value();
-        Self { key, value, lease, ttl: 0 }
+        Self { key, value, lease, ttl: 0, revision }
     }
 
     fn options(&self) -> Option<PutOptions> {
@@ -69,6 +71,33 @@ pub enum Edit {
     Create,
     /// Deletes all keys from the first to the last.
     Delete,
+}
+
+/// A write that applies only while the key still has the revision of its entry.
+#[derive(Clone)]
+pub enum Swap {
+    /// Writes the entry. Its lease is not granted.
+    Put(Entry),
+    /// Deletes its key.
+    Delete(Entry),
+}
+
+impl Swap {
+    /// The key, with the revision that it must have.
+    pub fn entry(&self) -> &Entry {
+        let (Self::Put(entry) | Self::Delete(entry)) = self;
+        entry
+    }
+}
+
+/// The result of a transaction of [`Swap`]s.
+pub enum Swapped {
+    /// All are applied, at this revision.
+    Done(i64),
+    /// None is applied. For each of them, whether its key has another revision.
+    Conflicts(Vec<bool>),
+    /// None is applied, because a lease has ended.
+    LeaseMissing,
 }
 
 /// The cursor of a paged read of one prefix.
@@ -183,12 +212,21 @@ impl Keys {
 
     /// Starts a paged read of all keys under `prefix`, which includes every acknowledged write.
     pub async fn scan(&self, prefix: &str) -> Result<Scan, EtcdFailure> {
-        let answer = self.range(prefix.as_bytes(), GetOptions::new().with_prefix().with_count_only()).await?;
-        Ok(Scan::new(
-            prefix,
-            answer.header().map_or(0, ResponseHeader::revision),
-            answer.count().unsigned_abs(),
-        ))
+        self.scan_at(prefix, self.revision().await?).await
+    }
+
+    /// The same for the keys as they were at `revision`.
+    ///
+    /// # Errors
+    /// A refusal if that revision has been compacted.
+    pub async fn scan_at(&self, prefix: &str, revision: i64) -> Result<Scan, EtcdFailure> {
+        let options = GetOptions::new().with_prefix().with_count_only().with_revision(revision);
+        Ok(Scan::new(prefix, revision, self.range(prefix.as_bytes(), options).await?.count().unsigned_abs()))
+    }
+
+    /// The revision that includes every acknowledged write.
+    pub async fn revision(&self) -> Result<i64, EtcdFailure> {
+        self.connection.call(Rpc::revision).await
     }
 
     /// The next entries, in the order of their keys. None at the end.
@@ -222,6 +260,52 @@ impl Keys {
     pub async fn ttl(&self, lease: i64) -> Result<i64, EtcdFailure> {
         let call = |rpc: Rpc| async move { rpc.client().await?.lease_time_to_live(lease, None).await };
         Ok(self.connection.call(call).await?.granted_ttl())
+    }
+
+    /// The IDs of all leases.
+    pub async fn leases(&self) -> Result<HashSet<i64>, EtcdFailure> {
+        // A member lists its own leases, so it first has to catch up with the leader.
+        self.revision().await?;
+        let call = |rpc: Rpc| async move { rpc.client().await?.leases().await };
+        Ok(self.connection.call(call).await?.leases().iter().map(|lease| lease.id()).collect())
+    }
+
+    /// Applies all of `swaps` or none.
+    pub async fn swap(&self, swaps: &[Swap]) -> Result<Swapped, EtcdFailure> {
+        let entries = || swaps.iter().map(Swap::entry);
+        let call = |rpc: Rpc| async move {
+            let is_unchanged =
+                |entry: &Entry| Compare::mod_revision(entry.key.clone(), CompareOp::Equal, entry.revision);
+            let write = |swap: &Swap| match swap {
+                Swap::Put(entry) => entry.put(),
+                Swap::Delete(entry) => TxnOp::delete(entry.key.clone(), None),
+            };
+            let read =
+                |entry: &Entry| TxnOp::get(entry.key.clone(), Some(GetOptions::new().with_keys_only()));
+            let txn = Txn::new()
+                .when(Vec::from_iter(entries().map(is_unchanged)))
+                .and_then(Vec::from_iter(swaps.iter().map(write)))
+                // A single swap needs no read, and may have no room for one.
+                .or_else(Vec::from_iter(entries().filter(|_| swaps.len() > 1).map(read)));
+            rpc.client().await?.txn(txn).await
+        };
+        let answer = match self.connection.call(call).await {
+            Err(failure) if KeysFailure::of(&failure) == Some(KeysFailure::LeaseMissing) => {
+                return Ok(Swapped::LeaseMissing);
+            }
+            answer => answer?,
+        };
+        if answer.succeeded() {
+            return Ok(Swapped::Done(answer.header().map_or(0, ResponseHeader::revision)));
+        }
+        let reads = answer.op_responses();
+        let has_changed = |(n, entry): (usize, &Entry)| match reads.get(n) {
+            Some(TxnOpResponse::Get(read)) => {
+                read.kvs().first().map_or(0, KeyValue::mod_revision) != entry.revision
+            }
+            _ => true,
+        };
+        Ok(Swapped::Conflicts(entries().enumerate().map(has_changed).collect()))
     }
 
     /// Size of the largest database file among the voters. One voter at its quota stops writes for all.

@@ -108,6 +108,11 @@ impl Backups {
         })
     }
 
+    /// Whether a recorder stores the cluster's writes now.
+    pub(crate) fn is_recording(&self) -> bool {
+        self.windows().any(|window| self.is_growing(window))
+    }
+
     /// The schedules. Without one, the newest snapshot that has succeeded or has a problem, as from a CronJob.
     pub(crate) fn views(&self) -> Vec<BackupView> {
         if !self.schedules.is_empty() {

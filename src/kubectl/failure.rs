@@ -45,6 +45,9 @@ pub enum Failure {
     /// The command was refused or aborted. The message says why, and what to do.
     #[error("{0}")]
     Refused(String),
+    /// The same, if the commands in the message are ready to paste.
+    #[error("{0}")]
+    Qualified(String),
 }
 
 impl Failure {

@@ -32,7 +32,7 @@ pub(crate) fn name(timeline: &str) -> String {
 }
 
 /// When the chain began.
-pub(super) fn start(chain: &str) -> Option<Time> {
+pub(crate) fn start(chain: &str) -> Option<Time> {
     Some(time::from_date(NaiveDateTime::parse_and_remainder(chain, START).ok()?.0.and_utc()))
 }
 

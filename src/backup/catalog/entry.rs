@@ -1,13 +1,13 @@
 //! The catalog's entry for one snapshot: a small JSON file. docs/backup-formats.md describes it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, io};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{failure::Failure, location::Folder, pack::Packing, time};
+use crate::{failure::Failure, keys::Identities, location::Folder, pack::Packing, time};
 
 const VERSION: u32 = 1;
 /// Sixteen post-quantum keys and the largest spec take half of it.
@@ -121,6 +121,13 @@ impl Entry {
         packer.write(spec.as_bytes())?;
         self.encrypted_cluster_spec = Some(STANDARD.encode(packer.finish()?));
         Ok(())
+    }
+
+    /// The spec that it has recorded.
+    pub(crate) fn spec(self, identities: &Identities) -> io::Result<Option<Value>> {
+        let Some(encrypted) = self.encrypted_cluster_spec else { return Ok(self.cluster_spec) };
+        let encrypted = STANDARD.decode(encrypted).map_err(io::Error::other)?;
+        Ok(Some(serde_json::from_reader(identities.decrypt(&encrypted[..])?)?))
     }
 
     /// The entry of `file`, which has `size` bytes. None if it has none. The failure is permanent if it does not fit.

@@ -24,10 +24,11 @@ use crate::{
 /// How many windows a refusal names.
 const SHOWN: usize = 3;
 /// How much older than its target a state may be. Marks are a second apart, unless the recorder or the cluster was away.
-const PRECISION: Duration = Duration::from_secs(5);
+pub(crate) const PRECISION: Duration = Duration::from_secs(5);
 /// A recorder stores the marks of an idle cluster once a minute.
 const STORED_WITHIN: Duration = Duration::from_secs(65);
 
+#[derive(Default)]
 pub(crate) struct Plan<'a> {
     /// The snapshots that lead to the target, the nearest first.
     pub(crate) bases: Vec<&'a StoredSnapshot>,
@@ -36,6 +37,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) run: Option<&'a Run>,
     /// A time at which the cluster had that state. None if only the segments can tell.
     pub(crate) time: Option<Time>,
+    /// Keys that do not begin with this may be left out.
+    pub(crate) prefix: Vec<u8>,
 }
 
 pub(super) fn describe(span: &Span) -> String {
@@ -134,8 +137,8 @@ impl Catalog {
                     (Some(found), _) => Ok(Plan {
                         bases: vec![found],
                         revision: Some(revision),
-                        run: None,
                         time: Some(found.time),
+                        ..Plan::default()
                     }),
                     (None, Some(run)) => Ok(self.through(run, revision, None)),
                     (None, None) => Err(self.outside(target, &format!("revision {revision}"), None)),
@@ -146,7 +149,7 @@ impl Catalog {
                     .usable()
                     .rfind(|found| found.time == time)
                     .ok_or_else(|| self.outside(target, &show(time), Some(time)))?;
-                Ok(Plan { bases: vec![taken], revision: None, run: None, time: Some(time) })
+                Ok(Plan { bases: vec![taken], time: Some(time), ..Plan::default() })
             }
         }
     }
@@ -216,6 +219,7 @@ impl Catalog {
             revision: Some(revision),
             run: Some(run),
             time,
+            ..Plan::default()
         }
     }
 
@@ -300,11 +304,13 @@ impl Catalog {
         }
         Ok(match run.filter(|_| newest.revision != Some(end.revision)) {
             Some(run) => self.through(run, end.revision, Some(end.time)),
-            None => Plan { bases: vec![newest], revision: None, run, time: Some(newest.time.max(end.time)) },
+            None => {
+                Plan { bases: vec![newest], run, time: Some(newest.time.max(end.time)), ..Plan::default() }
+            }
         })
     }
 
-    fn nothing(&self) -> Failure {
+    pub(super) fn nothing(&self) -> Failure {
         let has = match &self.anything {
             _ if !self.snapshots.is_empty() => {
                 ", only some from under the CORRUPT alarm. To restore one, name its file".to_owned()

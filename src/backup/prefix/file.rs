@@ -85,6 +85,12 @@ pub(crate) async fn check(uri: String, chunks: Chunks) -> Result<Artifact, Failu
     Reader::begin(uri, chunks).await?.finish().await
 }
 
+/// Whether the file is the snapshot of a whole cluster, by its first bytes.
+pub(super) async fn is_database(location: &Arc<dyn Location>) -> Result<bool, Failure> {
+    let first = unpack::open(location, env()).await?.chunks.next().await.transpose()?;
+    Ok(recognise(&first.unwrap_or_default()) == Ok(Kind::Database))
+}
+
 /// A file that is being read. Nothing of it is verified before [`Reader::finish`].
 pub(super) struct Reader {
     pub(super) head: Head,
@@ -113,13 +119,8 @@ impl Reader {
         };
         match recognise(&reader.up_to(PREFIX_MAGIC.len()).await?) {
             Ok(Kind::Prefix) => {}
-            Ok(Kind::Database) => {
-                return Err(reader.refusal(
-                    "it is a snapshot of a whole cluster. Restore it into a new EtcdCluster, and save the prefix from there",
-                ));
-            }
-            Err(IntegrityError::Foreign) => {
-                return Err(reader.refusal("it is not the file of an EtcdSnapshot with a prefix"));
+            Ok(Kind::Database) | Err(IntegrityError::Foreign) => {
+                return Err(reader.refusal("it is not the file of an EtcdSnapshot"));
             }
             Err(damage) => return Err(reader.refusal(&damage.to_string())),
         }
@@ -142,7 +143,7 @@ impl Reader {
         let key = [prefix.as_bytes(), rest].concat();
         self.last = saved;
         self.read += 1;
-        Ok(Some(Entry { key, value, lease, ttl }))
+        Ok(Some(Entry { key, value, lease, ttl, revision: 0 }))
     }
 
     /// Reads the rest and checks the hash. Returns what the file is.
@@ -164,11 +165,7 @@ impl Reader {
         while out.len() < length {
             if self.chunk.is_empty() {
                 let Some(chunk) = self.chunks.next().await else { break };
-                // The restore of a prefix ends without its key.
-                self.chunk = chunk.map_err(|failure| match failure {
-                    Failure::NoKey { .. } => Failure::Permanent(failure.to_string()),
-                    other => other,
-                })?;
+                self.chunk = chunk?;
             }
             let some = self.chunk.len().min(length - out.len());
             out.extend_from_slice(&self.chunk.split_to(some));

@@ -1,24 +1,30 @@
-//! Saves the keys of one prefix to a file, and restores them into a running cluster.
+//! Saves the keys of one prefix to a file, and restores a prefix from any backup into a running cluster.
 
+#[cfg(target_os = "linux")]
+mod extract;
 pub(crate) mod file;
+#[cfg(target_os = "linux")]
+mod merge;
 mod record;
+mod replay;
+mod request;
+#[cfg(target_os = "linux")]
 mod restore;
 mod save;
 
 use etcd_operator_core::{etcd::EtcdFailure, kinds::prefix_restore::is_valid};
 
-pub(crate) use self::{restore::restore, save::save};
-use crate::{failure::Failure, settings::required};
+#[cfg(target_os = "linux")]
+pub(crate) use self::restore::restore;
+pub(crate) use self::save::save;
+use crate::failure::Failure;
 
-/// The prefix that is saved or restored to.
-fn key_prefix() -> Result<String, Failure> {
-    let prefix = required("KEY_PREFIX")?;
-    if !is_valid(&prefix) {
-        return Err(Failure::Permanent(format!(
-            "the prefix {prefix:?} must be a name that ends with a slash"
-        )));
+/// Refuses a prefix that a prefix file must not be saved from, or restored to.
+fn check_prefix(prefix: &str) -> Result<(), Failure> {
+    if is_valid(prefix) {
+        return Ok(());
     }
-    Ok(prefix)
+    Err(Failure::Permanent(format!("the prefix {prefix:?} must be a name that ends with a slash")))
 }
 
 fn etcd_failure(failure: EtcdFailure) -> Failure {

@@ -4,18 +4,61 @@
 //! unchanged, which also fences a Pod on a lost node. The record stays after the restore: the Pod may be lost before the
 //! status says Complete.
 
-use etcd_operator_core::kinds::prefix_restore::overlap;
-use etcd_operator_etcd::{Edit, Entry, Keys};
+use etcd_operator_core::kinds::prefix_restore::{Fate, overlap};
+use etcd_operator_etcd::{Edit, Entry, Keys, Swap, Swapped};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::etcd_failure;
 use crate::failure::Failure;
 
-/// The start of the key, before the UID. It has no slash, so it is under no valid prefix.
-const RECORDS: &str = "etcd-operator.prefix-restore.";
+/// The start of the key, before the UID. It has no slash, so no prefix file has it. A merge passes over it.
+pub(super) const RECORDS: &str = "etcd-operator.prefix-restore.";
+
+/// `KeyChanges` in src/api/snapshot.rs.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Changes {
+    returned: u64,
+    changed: u64,
+    deleted: u64,
+    unchanged: u64,
+    written_meanwhile: u64,
+    lease_ended: u64,
+    pub(super) terminating: u64,
+    pub(super) revision_before: i64,
+}
+
+impl Changes {
+    pub(super) fn count(&mut self, fate: Fate) {
+        *match fate {
+            Fate::Returns => &mut self.returned,
+            Fate::Changes => &mut self.changed,
+            Fate::Goes => &mut self.deleted,
+            Fate::Stays => &mut self.unchanged,
+            Fate::WrittenMeanwhile => &mut self.written_meanwhile,
+            Fate::LeaseEnded => &mut self.lease_ended,
+        } += 1;
+    }
+}
+
+/// How far a merge is.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Progress {
+    /// Keys that were written after this revision are left alone.
+    pub(super) begun: i64,
+    /// The revision that the target has led to. None for a snapshot that is taken as it is.
+    pub(super) target: Option<i64>,
+    /// A hash of the backup's keys, in their order.
+    pub(super) content: String,
+    /// This number of them is dealt with.
+    pub(super) done: u64,
+    pub(super) changes: Changes,
+}
 
 /// How far a restore is.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum Stage {
     /// There is no record.
     New,
@@ -23,6 +66,8 @@ pub(super) enum Stage {
     Clearing,
     /// This number of the file's entries is written.
     Written(u64),
+    /// The keys that differ from the backup are being written.
+    Merging(Progress),
     /// Finished, with this result.
     Done(Value),
     /// A later restore has taken over the prefix.
@@ -37,7 +82,7 @@ pub(super) struct Record {
     name: Option<String>,
     /// When its EtcdPrefixRestore was created, in seconds.
     created: i64,
-    /// The checksum of the file that the restore began with.
+    /// The checksum of the file that the restore began with. In a merge, a hash of the source's address and target.
     pub(super) checksum: Value,
     pub(super) stage: Stage,
 }
@@ -70,6 +115,9 @@ impl Record {
         let stage = match (all["stage"].as_str(), all["written"].as_u64()) {
             (Some("clearing"), _) => Stage::Clearing,
             (Some("writing"), Some(written)) => Stage::Written(written),
+            (Some("merging"), _) => {
+                Progress::deserialize(&all["progress"]).map_or(Stage::Superseded, Stage::Merging)
+            }
             (Some("done"), _) => Stage::Done(all["artifact"].clone()),
             // Also one that cannot be read: nothing is written on a guess.
             _ => Stage::Superseded,
@@ -84,6 +132,7 @@ impl Record {
         let mut all = match stage {
             Stage::New | Stage::Clearing => json!({ "stage": "clearing" }),
             Stage::Written(written) => json!({ "stage": "writing", "written": written }),
+            Stage::Merging(progress) => json!({ "stage": "merging", "progress": progress }),
             Stage::Done(artifact) => json!({ "stage": "done", "artifact": artifact }),
             Stage::Superseded => json!({ "stage": "superseded" }),
         };
@@ -121,8 +170,29 @@ impl Record {
         }
         Err(match etcd.get(&self.key).await.map_err(etcd_failure)? {
             Some((_, revision)) if revision == self.revision => self.disturbed(),
-            _ => Failure::Transient(format!("another Pod has taken over the restore of {}", self.prefix)),
+            _ => self.taken_over(),
         })
+    }
+
+    /// Applies `swaps` and reaches `stage`, all or nothing.
+    pub(super) async fn swap(
+        &mut self,
+        etcd: &Keys,
+        stage: Stage,
+        swaps: &[Swap],
+    ) -> Result<Swapped, Failure> {
+        let fence = Swap::Put(Entry { revision: self.revision, ..self.encode(&stage) });
+        let swapped = etcd.swap(&[swaps, &[fence]].concat()).await.map_err(etcd_failure)?;
+        match &swapped {
+            Swapped::Done(revision) => (self.revision, self.stage) = (*revision, stage),
+            Swapped::Conflicts(changed) if changed.last() == Some(&true) => return Err(self.taken_over()),
+            Swapped::Conflicts(_) | Swapped::LeaseMissing => {}
+        }
+        Ok(swapped)
+    }
+
+    fn taken_over(&self) -> Failure {
+        Failure::Transient(format!("another Pod has taken over the restore of {}", self.prefix))
     }
 
     pub(super) fn disturbed(&self) -> Failure {
@@ -140,12 +210,12 @@ impl Record {
         Ok(overlapping)
     }
 
-    /// Writes the record, and supersedes every unfinished overlapping restore. If two restores do so at the same time, one
+    /// Writes the record with its first `stage`, and supersedes every unfinished overlapping restore. If two restores do so at the same time, one
     /// wins.
     ///
     /// Fails if an overlapping restore is newer, or if this one has run before under another UID: clients may be writing again
     /// by now.
-    pub(super) async fn claim(&mut self, etcd: &Keys) -> Result<(), Failure> {
+    pub(super) async fn claim(&mut self, etcd: &Keys, stage: Stage) -> Result<(), Failure> {
         let overlapping = self.overlapping(etcd).await?;
         if let Some(newer) = overlapping.iter().find(|other| other.created > self.created) {
             return Err(Failure::Permanent(format!(
@@ -161,15 +231,15 @@ impl Record {
         };
         if let Some(name) = overlapping.iter().find(is_repeated).and_then(|other| other.name.as_ref()) {
             return Err(Failure::Permanent(format!(
-                "an EtcdPrefixRestore named {name} has restored this file under {} before, and this one may only be its copy from Git. To restore the file again, choose another name",
+                "an EtcdPrefixRestore named {name} has restored this source under {} before, and this one may only be its copy from Git. To restore it again, choose another name",
                 self.prefix
             )));
         }
-        self.reach(etcd, Stage::Clearing).await?;
+        self.reach(etcd, stage.clone()).await?;
         let overlapping = self.overlapping(etcd).await?;
         for other in overlapping {
-            if matches!(other.stage, Stage::Clearing | Stage::Written(_)) {
-                self.commit(etcd, Stage::Clearing, Edit::Put, &[other.encode(&Stage::Superseded)]).await?;
+            if matches!(other.stage, Stage::Clearing | Stage::Written(_) | Stage::Merging(_)) {
+                self.commit(etcd, stage.clone(), Edit::Put, &[other.encode(&Stage::Superseded)]).await?;
             }
         }
         Ok(())

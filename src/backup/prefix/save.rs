@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use etcd_operator_etcd::{Keys, Scan};
 
 use super::{
-    etcd_failure,
+    check_prefix, etcd_failure,
     file::{Head, Reader, Sum, encode},
-    key_prefix,
 };
 use crate::{
     catalog::entry::Artifact,
     failure::Failure,
-    settings::access,
+    settings::{access, required},
     upload::{Destination, Earlier, Upload},
 };
 
@@ -21,7 +20,8 @@ const LEASES: usize = 10_000;
 
 /// Stores the file that the environment names. Aborts the upload when `terminated` completes.
 pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifact, Failure> {
-    let (prefix, destination) = (key_prefix()?, Destination::open()?);
+    let (prefix, destination) = (required("KEY_PREFIX")?, Destination::open()?);
+    check_prefix(&prefix)?;
     match destination.earlier().await? {
         Some(Earlier::Stored(artifact)) => return Ok(artifact),
         Some(Earlier::File(checksum)) => {

@@ -71,6 +71,8 @@ pub struct RootView {
     pub was_enabled: bool,
     /// Whether the status has UsersReady=True for this generation of the spec.
     pub users_ready: bool,
+    /// Whether the status has the condition UsersReady at all.
+    pub has_reported_users: bool,
 }
 
 /// The result of the operator's last login to etcd.

@@ -400,10 +400,12 @@ reasons! {
 
     // Restores of one prefix.
 
-    /// The keys of a prefix are being restored. Keep the clients of that prefix stopped.
+    /// The keys of a prefix are being restored, or compared in a dry run.
     Normal PrefixRestoring,
-    /// The keys of the prefix are restored and verified. You can start its clients.
+    /// The keys of the prefix are restored.
     Normal PrefixRestored,
+    /// A dry run has counted the keys that a restore would change. Nothing was changed.
+    Normal PrefixCompared,
     /// An attempt to restore the keys failed. The next attempt continues where that one stopped. The message has the error.
     Warning PrefixRestoreRetried,
     /// The keys were not restored. The message says why, and whether the prefix may hold some of them.

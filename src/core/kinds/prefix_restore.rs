@@ -7,8 +7,8 @@ use crate::{
 
 /// Bytes that etcd adds to a put before it compares it with its limit: request ID, user, lease and lengths.
 const PUT: usize = 64;
-/// Bytes of a transaction that are reserved for the record of the restore, with a prefix of 256 characters.
-const RECORD: usize = 1_024;
+/// Bytes of a transaction that are reserved for the record of the restore, with a prefix of 256 characters of four bytes.
+const RECORD: usize = 2_048;
 /// Bytes at which a transaction is full, whatever etcd allows. The writes of all other clients wait behind it.
 const BATCH: usize = 1 << 20;
 /// Operations at which a transaction is full. etcd's default.
@@ -25,7 +25,7 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
     let report = |reason, message: &str| (reason, message.to_owned());
     let same_message = || snapshot::explain(cause).1;
     match cause {
-        Cause::Succeeded => report(Reason::PrefixRestored, "the keys are restored and were read back"),
+        Cause::Succeeded => report(Reason::PrefixRestored, "the keys are restored"),
         Cause::Starting => report(
             Reason::PrefixRestoring,
             "the Pod that restores the keys is starting. If this lasts, see the Pod's events",
@@ -63,7 +63,7 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
                 _ => "the operator does not know its own image",
             };
             let message = format!(
-                "{EXPIRED}: {why}. If you still want it, correct that and create another EtcdPrefixRestore. If an attempt had begun, keep the clients of the prefix stopped until then"
+                "{EXPIRED}: {why}. If you still want it, correct that and create another EtcdPrefixRestore. If an attempt had begun, only a part of the keys may be restored"
             );
             (Reason::RequestExpired, message)
         }
@@ -73,18 +73,82 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
     }
 }
 
+/// The same for a dry run.
+pub fn explain_dry_run(cause: &Cause) -> (Reason, String) {
+    let failed = |why: &str| (Reason::PrefixRestoreFailed, format!("{why}. Nothing was changed"));
+    match cause {
+        Cause::Succeeded => (Reason::PrefixCompared, "this was a dry run, so nothing was changed".to_owned()),
+        Cause::Starting | Cause::Running => (
+            Reason::PrefixRestoring,
+            "a Pod compares the keys with the backup. If this lasts, see its events".to_owned(),
+        ),
+        Cause::NodeLost => failed("the node of the Pod that compares the keys does not answer"),
+        Cause::OutOfAttempts { .. } => failed(&snapshot::explain(cause).1),
+        _ => explain(cause),
+    }
+}
+
 /// The message for a failed restore that may have written keys.
 pub fn unfinished(why: &str) -> String {
     format!(
-        "{why}. The prefix may hold only a part of the keys. Keep its clients stopped, and create another \
-         EtcdPrefixRestore with existingKeys: Replace"
+        "{why}. The prefix may hold only a part of the keys. To finish, create another EtcdPrefixRestore with \
+         existingKeys: Keep or Replace"
     )
 }
 
-/// Whether this prefix may be saved or restored. Without the slash `/a` would include `/ab`, and the slash alone is every
-/// tenant.
+/// Whether this prefix may be saved to a file, or restored from one. Without the slash `/a` would include `/ab`, and the slash
+/// alone is every tenant.
 pub fn is_valid(prefix: &str) -> bool {
     prefix.len() > 1 && prefix.ends_with('/')
+}
+
+/// A key in the backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Saved {
+    /// A hash of its value and its lease.
+    pub content: u64,
+    /// Whether it had a lease that no longer exists.
+    pub lease_has_ended: bool,
+}
+
+/// A key in the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Live {
+    /// As in [`Saved`].
+    pub content: u64,
+    /// Whether a client has written it since the restore began.
+    pub is_newer: bool,
+}
+
+/// What a restore does with a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// It is absent, and is written.
+    Returns,
+    /// It is overwritten.
+    Changes,
+    /// It is deleted.
+    Goes,
+    /// It needs no write.
+    Stays,
+    /// It is left alone, because a client has written it since the restore began.
+    WrittenMeanwhile,
+    /// It is left alone, because its lease has ended. It would have expired anyway, and a lock must not return without its holder.
+    LeaseEnded,
+}
+
+/// The fate of a key that is `saved` in the backup, and `live` in the cluster. Only with `replaces` does an existing key change.
+pub fn fate(saved: Option<Saved>, live: Option<Live>, replaces: bool) -> Fate {
+    match (saved, live) {
+        (_, Some(_)) if !replaces => Fate::Stays,
+        (Some(saved), Some(live)) if saved.content == live.content => Fate::Stays,
+        (_, Some(live)) if live.is_newer => Fate::WrittenMeanwhile,
+        (Some(saved), _) if saved.lease_has_ended => Fate::LeaseEnded,
+        (Some(_), Some(_)) => Fate::Changes,
+        (Some(_), None) => Fate::Returns,
+        (None, Some(_)) => Fate::Goes,
+        (None, None) => Fate::Stays,
+    }
 }
 
 /// Whether a key can be under both.
@@ -129,6 +193,11 @@ impl Limits {
     /// Whether etcd takes this one key in a plain put.
     pub fn fits_put(self, load: Load) -> bool {
         load.keys + load.values + PUT <= self.request
+    }
+
+    /// The same for a put with a condition, which names the key once more.
+    pub fn fits_swap(self, load: Load) -> bool {
+        2 * load.keys + load.values + PUT <= self.request
     }
 
     /// Whether these keys go into one transaction, beside the record. Its condition names a key up to twice more.

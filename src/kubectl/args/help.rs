@@ -9,7 +9,7 @@ use crate::output::Style;
 
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Inspect", &["status", "doctor", "health", "members", "top", "usage", "events", "volumes"]),
-    ("Back up and restore", &["backup", "restore", "snapshot", "recover"]),
+    ("Back up and restore", &["backup", "history", "restore", "snapshot", "recover"]),
     (
         "Change members",
         &["wait", "restart", "replace-member", "remove-member", "move-leader", "pause", "resume"],

@@ -5,6 +5,7 @@
 pub(crate) mod backup;
 mod cluster_names;
 mod help;
+pub(crate) mod history;
 pub(crate) mod restore;
 
 use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf, time::Duration};
@@ -12,7 +13,7 @@ use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf, time::Duration};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::ArgValueCandidates;
 
-use self::{backup::BackupAction, restore::RestoreArgs};
+use self::{backup::BackupAction, history::HistoryArgs, restore::RestoreArgs};
 use crate::connect::GlobalFlags;
 
 /// Inspect and diagnose etcd clusters, and do routine maintenance.
@@ -52,6 +53,7 @@ impl Arguments {
             | Command::Snapshot(SnapshotArgs { action: Some(SnapshotAction::Save { arg, .. }), .. }) => arg,
             Command::Recover(_) => return refuse("recover takes no --pod. Choose the member with --from"),
             Command::Backup { .. } => return refuse("backup takes no --pod: a backup is of a whole cluster"),
+            Command::History(_) => return refuse("history takes no --pod: it reads the cluster's backup"),
             Command::Restore(_) | Command::Wait { .. } => {
                 return refuse("restore and wait act on a whole cluster. Name the cluster instead of --pod");
             }
@@ -109,7 +111,9 @@ pub enum Command {
     Volumes(ViewArgs),
     /// Save a snapshot to a local file, or verify a snapshot file
     Snapshot(SnapshotArgs),
-    /// Restore a backup, in place or into a new cluster. Shows the moment and what will be lost, asks, and waits
+    /// Show what was written and deleted, and when. Reads the continuous backup, and prints the command that undoes a deletion
+    History(HistoryArgs),
+    /// Restore one prefix while etcd serves, or all data in place or into a new cluster. Shows what will change, asks, and waits
     Restore(RestoreArgs),
     /// Set up backups, take one now, list or verify them, or export one to a local file
     Backup {

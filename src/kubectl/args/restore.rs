@@ -2,21 +2,39 @@
 
 use clap::{ArgGroup, Args};
 
-use super::{ClusterArg, WaitArgs};
+use super::{ClusterArg, WaitArgs, backup::FolderArgs};
 
 /// The arguments of `restore`.
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("place").required(true).args(["in_place", "into"])))]
+#[command(group(ArgGroup::new("place").required(true).args(["prefix", "in_place", "into"])))]
 pub struct RestoreArgs {
     /// The cluster that was backed up.
     #[command(flatten)]
     pub arg: ClusterArg,
+    /// Make the keys that begin with this what they were, while etcd serves
+    #[arg(long, allow_hyphen_values = true, value_parser = prefix)]
+    pub prefix: Option<String>,
+    /// With --prefix: only bring back keys that are absent
+    #[arg(long, conflicts_with_all = ["in_place", "into"])]
+    pub only_missing: bool,
     /// Replace the cluster's data. Its Services and certificates stay
     #[arg(long)]
     pub in_place: bool,
-    /// Create a new cluster with this name, and the spec of the one that was backed up
-    #[arg(long, value_name = "NAME")]
+    /// Create a new cluster with this name, and the spec of the one that was backed up. CLUSTER may then be s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY or gs://BUCKET/KEY
+    #[arg(long, value_name = "[NAMESPACE/]NAME")]
     pub into: Option<String>,
+    /// With --into: the number of members
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["in_place", "prefix"], value_parser = clap::value_parser!(i32).range(1..))]
+    pub replicas: Option<i32>,
+    /// With --into: Secret with the password that root gets. In another namespace, the default is a generated one
+    #[arg(long, value_name = "SECRET", conflicts_with_all = ["in_place", "prefix"])]
+    pub root_secret: Option<String>,
+    /// With --into: Secret with the store's credentials, in the new cluster's namespace. Default: that of the schedule, or workload identity
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["in_place", "prefix"])]
+    pub secret: Option<String>,
+    /// How the store is read.
+    #[command(flatten)]
+    pub options: FolderArgs,
     /// latest, a revision, or a time such as "2026-12-18 03:00 UTC" or "10m ago". Without a continuous backup, the last snapshot before it
     #[arg(long, value_name = "POINT", default_value = "latest", allow_hyphen_values = true)]
     pub at: String,
@@ -36,9 +54,9 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with = "into")]
     pub skip_snapshot: bool,
     /// Stop the old members first, if there is no room for one more. etcd is then down for the whole restore
-    #[arg(long, conflicts_with = "into")]
+    #[arg(long, conflicts_with_all = ["into", "prefix"])]
     pub stop_first: bool,
-    /// Print the manifest instead of applying it
+    /// Print the manifest instead of applying it. With --prefix, a Pod still counts the keys
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for confirmation
@@ -47,4 +65,20 @@ pub struct RestoreArgs {
     /// The limit.
     #[command(flatten)]
     pub wait: WaitArgs,
+}
+
+/// The longest `spec.prefix` of an EtcdPrefixRestore, in characters.
+pub(crate) const LONGEST_PREFIX: usize = 256;
+
+fn prefix(text: &str) -> Result<String, String> {
+    match text.chars().count() {
+        0 => Err("it is empty. To restore all keys, use --in-place".to_owned()),
+        length if length > LONGEST_PREFIX => {
+            Err(format!("it has over {LONGEST_PREFIX} characters. Write its beginning"))
+        }
+        _ if text.contains(char::is_control) => {
+            Err("it has a control character. Write the part before that".to_owned())
+        }
+        _ => Ok(text.to_owned()),
+    }
 }

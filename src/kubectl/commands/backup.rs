@@ -1,11 +1,12 @@
 //! `kubectl etcd backup`: sets up, takes, lists and verifies backups, and reads a folder of them without the operator and without Kubernetes.
 
-mod folder;
+pub(super) mod folder;
 pub(super) mod keys;
 mod list;
-mod now;
+pub(super) mod now;
 pub(super) mod point;
 mod schedule;
+pub(super) mod store;
 mod verify;
 
 use std::path::Path;

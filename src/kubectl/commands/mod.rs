@@ -13,6 +13,7 @@ mod follow;
 mod forfeit_leadership;
 mod handover;
 mod health;
+mod history;
 mod leave;
 mod man;
 mod members;
@@ -95,6 +96,7 @@ async fn dispatch(
         Command::Doctor { view, save: Some(path) } => {
             return Box::pin(doctor::save(open().await?, &view, &path, screen)).await;
         }
+        Command::History(args) => return Box::pin(history::run(session, &args, screen)).await.map(ok),
         Command::Restore(args) => {
             return Box::pin(restore::run(open().await?, &args, outcome, screen)).await.map(ok);
         }

@@ -1,21 +1,26 @@
-//! `kubectl etcd restore`: chooses a backup, shows what a restore loses, asks, and follows the restore.
+//! `kubectl etcd restore`: chooses a backup, shows what a restore changes, asks, and follows the restore.
 
+mod bucket;
 mod choice;
 mod copy;
+mod discarded;
 mod in_place;
+mod into;
 mod obstacles;
 mod original;
+mod prefix;
 
 use etcd_operator_api::EtcdCluster;
 use k8s_openapi::jiff::Timestamp;
-use kube::{ResourceExt as _, api::PostParams};
+use serde::Serialize;
 
+use self::choice::Choice;
 use super::{
     Failure, Kubernetes, Screen, Value,
     handover::{self, Work},
-    json, request, wait,
+    json,
 };
-use crate::{args::restore::RestoreArgs, backups::Backups};
+use crate::{args::restore::RestoreArgs, backups::Backups, connect::qualified_name};
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -23,105 +28,112 @@ pub(super) async fn run(
     outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
+    if let Some(url) = args.arg.cluster.as_deref().filter(|text| text.contains("://")) {
+        let Some(new) = &args.into else {
+            return Err(Failure::refused(
+                "a folder is restored only into a new cluster. Add --into, or name the cluster",
+            ));
+        };
+        let (namespace, name) = into::locate(kubernetes, new, &kubernetes.namespace)?;
+        let kubernetes = &kubernetes.moved_to(namespace);
+        let backup = bucket::read(kubernetes, url, (namespace, name), args).await?;
+        return into::run(kubernetes, backup, (namespace, name), args, outcome, screen).await;
+    }
     let (namespace, name, cluster) = kubernetes.cluster_or_name(args.arg.cluster.as_deref()).await?;
-    if let Some(new) = &args.into {
-        obstacles::check_volumes(kubernetes, &namespace, new).await?;
+    let new = args.into.as_ref().map(|new| into::locate(kubernetes, new, &namespace)).transpose()?;
+    if let Some((namespace, new)) = new {
+        obstacles::check_volumes(&kubernetes.moved_to(namespace), namespace, new).await?;
     }
     let backups = Backups::read(kubernetes, &namespace, &name).await?;
     if cluster.is_none() && backups == Backups::default() {
         return kubernetes.cluster(args.arg.cluster.as_deref()).await.map(drop);
     }
-    let choice = choice::choose(&backups, &format!("{namespace}/{name}"), args, Timestamp::now())?;
-    let (mut wanted, title, mut plan) = match (&args.into, &cluster) {
-        (Some(new), _) => {
-            let mut original =
-                original::find(cluster.as_ref(), &backups.stored(), choice.snapshot.as_deref());
-            original.protect(args.plaintext);
-            let (copy, mut plan) = copy::cluster(new, &name, original, choice.source);
-            if copy.spec.version.is_empty() && !args.dry_run {
-                return Err(Failure::refused(format!(
-                    "{name} and its EtcdSnapshots are deleted, so its version and spec are not known here. Add --dry-run, complete that manifest and apply it. The folder catalog in the store has the spec"
-                )));
-            }
-            match obstacles::missing_secrets(kubernetes, &namespace, &copy.spec).await {
-                Some(secrets) if args.dry_run => {
-                    plan.push(("first", format!("create these Secrets: {secrets}")))
-                }
-                Some(secrets) => {
-                    return Err(Failure::refused(format!(
-                        "the spec of {name} names Secrets that do not exist: {secrets}. Nothing was created. Create them as they were at the backup, or edit and apply the output of --dry-run"
-                    )));
-                }
-                None => {}
-            }
-            (copy, format!("Restore {namespace}/{name} into the new cluster {new}"), plan)
+    let of = format!("{namespace}/{name}");
+    let choice = choice::choose(&backups, &of, args, Timestamp::now())?;
+    match (new, cluster, &args.prefix) {
+        (Some(new), cluster, _) => {
+            let original = original::find(cluster.as_ref(), &backups.stored(), choice.snapshot.as_deref());
+            let backup = into::Backup {
+                title: of.clone(),
+                of,
+                original,
+                source: choice.source,
+                moment: choice.moment,
+            };
+            into::run(&kubernetes.moved_to(new.0), backup, new, args, outcome, screen).await
         }
-        (None, Some(cluster)) => {
-            let (edited, plan) = in_place::request(cluster, choice.source, choice.folder, args)?;
-            (edited, format!("Restore {namespace}/{name} in place"), plan)
+        (None, Some(cluster), Some(prefix)) => {
+            let restore = prefix::Restore { kubernetes, cluster: &cluster, prefix, args };
+            restore.run(&backups, choice, outcome, screen).await
         }
-        (None, None) => {
-            return Err(Failure::refused(format!(
-                "EtcdCluster {namespace}/{name} is deleted. If it has retained volumes, apply its manifest again. Otherwise create it from its backup with --into {name}"
-            )));
+        (None, Some(cluster), None) => {
+            restore_in_place(kubernetes, &cluster, &backups, choice, args, outcome, screen).await
         }
-    };
-    wanted.metadata.namespace = Some(namespace.clone());
-    outcome["cluster"] = json!(format!("{namespace}/{}", wanted.name_any()));
-    outcome["to"] = json!(choice.moment);
-    plan.insert(0, ("to", choice.moment));
-    let has_request = |it: &&EtcdCluster| args.dry_run && args.in_place && it.spec.restore_in_place.is_some();
-    let removal = cluster.as_ref().filter(has_request).map(|it| kubernetes.qualify(&in_place::removal(it)));
-    plan.extend(
-        removal.map(|it| ("first", format!("remove the last request, or an apply mixes both: {it}"))),
-    );
-    let style = screen.style(false);
-    let lines = plan.iter().map(|(label, text)| format!("  {label:7}{}\n", style.wrap(text, 9)));
-    let plan = format!("{title}\n{}", String::from_iter(lines));
-    if args.dry_run && args.wait.output.is_data() {
-        *outcome = json!(wanted);
-        return screen.write(&plan);
+        (None, None, _) => Err(Failure::refused(format!(
+            "EtcdCluster {of} is deleted. If it has retained volumes, apply its manifest again. Otherwise create it from its backup with --into {name}"
+        ))),
     }
+}
+
+async fn restore_in_place(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    backups: &Backups,
+    choice: Choice,
+    args: &RestoreArgs,
+    outcome: &mut Value,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let discarded = discarded::count(kubernetes, cluster, backups, &choice, args).await;
+    let (mut wanted, mut lines) = in_place::request(cluster, choice.source, choice.folder, discarded, args)?;
+    wanted.metadata.namespace.clone_from(&cluster.metadata.namespace);
+    (outcome["cluster"], outcome["to"]) = (json!(qualified_name(cluster)), json!(choice.moment));
+    lines.insert(0, ("to", choice.moment));
+    if args.dry_run && cluster.spec.restore_in_place.is_some() {
+        let removal = kubernetes.qualify(&in_place::removal(cluster));
+        lines.push(("first", format!("remove the last request, or an apply mixes both: {removal}")));
+    }
+    let plan = lay_out(&format!("Restore {} in place", qualified_name(cluster)), &lines, screen);
     if args.dry_run {
-        let manifest =
-            serde_yaml_ng::to_string(&wanted).map_err(|error| Failure::refused(error.to_string()))?;
-        return screen
-            .write(&(String::from_iter(plan.lines().map(|line| format!("# {line}\n"))) + &manifest));
+        return print_manifest(&plan, &wanted, args, outcome, screen);
     }
-    let api = kubernetes.api::<EtcdCluster>(&namespace);
-    let create = async |dry_run| {
-        let params = PostParams { dry_run, ..PostParams::default() };
-        request("creating the EtcdCluster", api.create(&params, &wanted)).await
-    };
-    match cluster.as_ref().filter(|_| args.in_place) {
-        Some(cluster) => handover::check(kubernetes, cluster, Work::Data, screen).await?,
-        // A name that is taken is refused before the question.
-        None => drop(futures::try_join!(handover::check_operator(kubernetes), create(true))?),
-    }
-    screen.write(&plan)?;
-    if !args.yes {
-        screen.confirm(&format!("Restore in context {}?", kubernetes.context))?;
-    }
-    match cluster.filter(|_| args.into.is_none()) {
-        Some(cluster) => {
-            in_place::run(kubernetes, &cluster, &wanted, args.wait.limit.timeout, outcome, screen).await
-        }
-        None => {
-            let new = create(false).await?;
-            if args.wait.limit.timeout.is_zero() {
-                outcome["ready"] = json!(false);
-                return handover::say_not_awaited(screen);
-            }
-            match wait::run(kubernetes, &new, args.wait.limit.timeout, outcome, screen).await {
-                Err(failure) if !failure.is_closed_pipe() => Err(Failure::Refused(format!(
-                    "{failure}. The operator keeps trying. To give up, run kubectl delete etcdcluster {}",
-                    new.name_any()
-                ))),
-                ended => ended,
-            }
-        }
-    }
+    handover::check(kubernetes, cluster, Work::Data, screen).await?;
+    ask(kubernetes, &plan, args, screen)?;
+    in_place::run(kubernetes, cluster, &wanted, args.wait.limit.timeout, outcome, screen).await
 }
 
 /// The lines of a plan, each with its label.
 type Plan = Vec<(&'static str, String)>;
+
+fn lay_out(title: &str, plan: &Plan, screen: &Screen<'_>) -> String {
+    let lines =
+        plan.iter().map(|(label, text)| format!("  {label:7}{}\n", screen.style(false).wrap(text, 9)));
+    format!("{title}\n{}", String::from_iter(lines))
+}
+
+/// The end of a dry run.
+fn print_manifest(
+    plan: &str,
+    object: &impl Serialize,
+    args: &RestoreArgs,
+    outcome: &mut Value,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    if args.wait.output.is_data() {
+        *outcome = json!(object);
+        return screen.write(plan);
+    }
+    let manifest = serde_yaml_ng::to_string(object).map_err(|error| Failure::refused(error.to_string()))?;
+    screen.write(&(String::from_iter(plan.lines().map(|line| format!("# {line}\n"))) + &manifest))
+}
+
+/// Shows the plan, and fails unless the user confirms it.
+fn ask(
+    kubernetes: &Kubernetes,
+    plan: &str,
+    args: &RestoreArgs,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    screen.write(plan)?;
+    if args.yes { Ok(()) } else { screen.confirm(&format!("Restore in context {}?", kubernetes.context)) }
+}

@@ -84,7 +84,7 @@ impl Impersonation {
 }
 
 /// The value as one word of a shell.
-fn quote(value: &str) -> String {
+pub(crate) fn quote(value: &str) -> String {
     let is_plain =
         |c: char| c.is_ascii_alphanumeric() || "-_.:@/".contains(c) || (cfg!(windows) && c == '\\');
     if value.chars().all(is_plain) { value.to_owned() } else { format!("'{}'", value.replace('\'', r"'\''")) }

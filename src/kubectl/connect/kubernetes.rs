@@ -74,6 +74,11 @@ impl Kubernetes {
         self.flags.qualify(self.located.get().unwrap_or(&self.namespace), text)
     }
 
+    /// The same client, for a command that goes on with a cluster in this namespace.
+    pub(crate) fn moved_to(&self, namespace: &str) -> Self {
+        Self { located: namespace.to_owned().into(), ..self.clone() }
+    }
+
     /// The namespace and the name in `db`, `shop/db` or `etcdcluster/db`.
     pub(crate) async fn locate<'a>(&'a self, text: &'a str) -> Result<(&'a str, &'a str), Failure> {
         let own = self.namespace.as_str();

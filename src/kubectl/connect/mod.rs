@@ -11,6 +11,7 @@ mod session;
 mod timeout;
 
 pub use etcd::{EtcdConnection, secret_with};
+pub(crate) use flags::quote;
 pub use flags::{GlobalFlags, Impersonation};
 pub use kubernetes::Kubernetes;
 pub(crate) use kubernetes::{is_cluster_kind, list, qualified_name};

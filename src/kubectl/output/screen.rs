@@ -47,6 +47,11 @@ impl<'a> Screen<'a> {
         (self.diverted, self.colour) = (true, false);
     }
 
+    /// Sends text to stderr, or to the output again. Returns where it went before.
+    pub(crate) fn set_diverted(&mut self, diverted: bool) -> bool {
+        std::mem::replace(&mut self.diverted, diverted)
+    }
+
     /// Writes the document that the output was kept for.
     pub(crate) fn document(&mut self, text: Text) -> Result<(), Failure> {
         self.diverted = false;

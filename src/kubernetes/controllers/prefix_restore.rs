@@ -34,9 +34,16 @@ impl Reconciler for PrefixRestoreReconciler {
 }
 
 impl AgentTask for EtcdPrefixRestore {
-    const EXPLAIN: fn(&Cause) -> (Reason, String) = prefix_restore::explain;
     const BUILD_POD: BuildPod<Self> = resources::prefix_restore_pod;
     const WRITES_KEYS: bool = true;
+
+    fn explain(&self, cause: &Cause) -> (Reason, String) {
+        if self.spec.dry_run {
+            prefix_restore::explain_dry_run(cause)
+        } else {
+            prefix_restore::explain(cause)
+        }
+    }
 
     fn current_status(&self) -> Option<&EtcdSnapshotStatus> {
         self.status.as_ref()

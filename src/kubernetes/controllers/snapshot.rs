@@ -51,11 +51,12 @@ impl Reconciler for SnapshotReconciler {
 
 /// A kind for which the agent runs once in a Pod, to copy data between a cluster and a file.
 pub(crate) trait AgentTask: Stored {
-    /// The reason and message of the Ready condition.
-    const EXPLAIN: fn(&Cause) -> (Reason, String);
     const BUILD_POD: BuildPod<Self>;
     /// Whether the agent writes to etcd.
     const WRITES_KEYS: bool = false;
+
+    /// The reason and message of the Ready condition.
+    fn explain(&self, cause: &Cause) -> (Reason, String);
 
     fn cluster(&self) -> &str {
         self.cluster_name().unwrap_or_default()
@@ -81,8 +82,11 @@ pub(crate) trait AgentTask: Stored {
 pub(crate) type BuildPod<K> = fn(&K, &EtcdCluster, &[Arc<EtcdMember>], &str) -> Result<Pod, BuildError>;
 
 impl AgentTask for EtcdSnapshot {
-    const EXPLAIN: fn(&Cause) -> (Reason, String) = explain;
     const BUILD_POD: BuildPod<Self> = resources::snapshot_pod;
+
+    fn explain(&self, cause: &Cause) -> (Reason, String) {
+        explain(cause)
+    }
 
     fn current_status(&self) -> Option<&EtcdSnapshotStatus> {
         self.status.as_ref()
@@ -228,7 +232,7 @@ impl ControllerContext {
         pod: Option<&Pod>,
         cause: &Cause,
     ) -> Result<Requeue, ApiFailure> {
-        let (phase, (reason, message)) = (cause.phase(), (K::EXPLAIN)(cause));
+        let (phase, (reason, message)) = (cause.phase(), snapshot.explain(cause));
         let namespace = snapshot.namespace().unwrap_or_default();
         // This failure is final and the cache may be stale, so confirm with a live read.
         if reason == Reason::ClusterNotFound

@@ -134,7 +134,17 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> Option<RootVie
     let users_ready = users.is_some_and(|users| {
         users.status == "True" && users.observed_generation == cluster.metadata.generation
     });
-    Some(RootView { secret, source, wanted, kept, is_withheld: false, was_enabled, users_ready })
+    let has_reported_users = users.is_some();
+    Some(RootView {
+        secret,
+        source,
+        wanted,
+        kept,
+        is_withheld: false,
+        was_enabled,
+        users_ready,
+        has_reported_users,
+    })
 }
 
 /// The passwords that root may have, most likely first. None until all Secrets are read.

@@ -49,6 +49,9 @@ pub(crate) fn status(
         if artifact.corrupt_alarm {
             message += ". The snapshot was taken while the CORRUPT alarm was raised, so its data may be wrong and it cannot be restored in place";
         }
+        if let (Reason::PrefixRestored, Some(changes)) = (reason, &artifact.changes) {
+            message += &format!(". Before that, etcd had revision {}", changes.revision_before);
+        }
         status.artifact = Some::<SnapshotArtifact>(artifact);
         status.started_at = end.started_at.clone();
         status.completed_at = end.finished_at.clone();

@@ -8,7 +8,7 @@ pub fn from_api(time: &v1::Time) -> Time {
     Time(u64::try_from(time.0.as_millisecond()).unwrap_or_default())
 }
 
-pub(crate) fn to_api(time: Time) -> v1::Time {
+pub fn to_api(time: Time) -> v1::Time {
     let millis = i64::try_from(time.0).unwrap_or(i64::MAX);
     // Whole seconds, as the API server stores them: a finer value would differ after each read.
     v1::Time(Timestamp::from_second(millis / 1000).unwrap_or(Timestamp::MAX))

@@ -33,6 +33,8 @@ pub const AGENT: &str = "/etcd-operator-agent";
 const SNAPSHOTS: &str = "/snapshot/data";
 /// Where the volume with a snapshot to restore is mounted.
 const SOURCE: &str = "/restore/src";
+/// Where the restore of a prefix unpacks a snapshot.
+const SCRATCH: &str = "/scratch";
 /// Where the agent is copied, so that it can run in etcd's image.
 const TOOLS: &str = "/tools";
 const PKI: &str = "/etc/etcd/pki";
@@ -237,28 +239,32 @@ pub fn prefix_restore_pod(
     let mut inputs = ContainerInputs::default();
     inputs.etcd(cluster, members);
     inputs.limits(cluster, members);
-    inputs.location(&restore.spec.source, SOURCE, true);
-    inputs.private_keys(&restore.spec.source);
+    inputs.source(&restore.spec.source, cluster.protected_spec().client_tls_mode());
+    let id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
+    inputs.set("RESTORE_REPLACES", id.unwrap_or_default());
+    inputs.set("SCRATCH_DIR", SCRATCH);
+    inputs.mount(volumes::empty_dir("scratch", Default::default()), SCRATCH, false);
     inputs.set("KEY_PREFIX", &restore.spec.prefix);
     inputs.set("RESTORE_UID", owner.uid);
     inputs.set("RESTORE_NAME", owner.name);
     let created = restore.creation_timestamp().map_or(0, |time| time.0.as_second());
     inputs.set("RESTORE_CREATED", created.to_string());
-    if restore.spec.existing_keys == Some(ExistingKeys::Replace) {
-        inputs.set("EXISTING_KEYS", "Replace");
-    }
+    restore.spec.existing_keys.iter().for_each(|word| inputs.set("EXISTING_KEYS", format!("{word:?}")));
+    restore.spec.keep_writes_after.iter().for_each(|at| inputs.set("KEEP_WRITES_AFTER", at.to_string()));
     // The agent cannot tell a blocked start from a slow one, so it allows more time.
     if let Some(at) = prefix_restore_expires(restore, cluster, expiry::UNATTENDED) {
         inputs.set("RESTORE_EXPIRES", (at.0 / 1_000).to_string());
     }
     let name = names::snapshot_pod(owner.name, owner.uid);
-    let mut pod = agent_pod(&owner, name, inputs, "restore-prefix", cluster, image);
+    // A separate command, because an older agent would ignore a variable and write the keys.
+    let command = if restore.spec.dry_run { "compare-prefix" } else { "restore-prefix" };
+    let mut pod = agent_pod(&owner, name, inputs, command, cluster, image);
     // A restored Pod has no owner, and would run unseen.
     pod.labels_mut().insert(labels::VELERO_EXCLUDE.to_owned(), "true".to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
 
-/// When a restore that has not begun expires, `at_least` after its creation. None if it replaces no keys.
+/// When a restore that has not begun expires, `at_least` after its creation. None if it acts only on an empty prefix, or not at all.
 pub(crate) fn prefix_restore_expires(
     restore: &EtcdPrefixRestore,
     cluster: &EtcdCluster,
@@ -267,8 +273,8 @@ pub(crate) fn prefix_restore_expires(
     let created = restore.creation_timestamp()?.0.as_millisecond().unsigned_abs();
     let patience =
         expiry::patience(u64::try_from(cluster.spec.progress_deadline_seconds).unwrap_or_default());
-    (restore.spec.existing_keys == Some(ExistingKeys::Replace))
-        .then(|| Time(created) + patience.max(at_least))
+    let acts_on_live_keys = restore.spec.existing_keys.is_some_and(|word| word != ExistingKeys::Refuse);
+    (acts_on_live_keys && !restore.spec.dry_run).then(|| Time(created) + patience.max(at_least))
 }
 
 /// A Pod in which the agent runs `command` until it succeeds.
@@ -342,7 +348,12 @@ pub(crate) fn is_restore(pod: &Pod) -> bool {
 pub(crate) fn with_helper_settings(pod: Pod, cluster: Option<&EtcdCluster>) -> Pod {
     let Some(cluster) = cluster.filter(|_| is_restore(&pod)) else { return pod };
     let mut inputs = ContainerInputs::default();
-    if secret::generated_root_secret(cluster).is_some() {
+    let in_place = cluster.status.as_ref().and_then(|status| status.restore_in_place.as_ref());
+    let in_place = in_place.filter(|restore| restore.member == pod.name_any());
+    let is_new_cluster = in_place.is_none() && cluster.spec.restore_in_place.is_none();
+    if secret::generated_root_secret(cluster).is_some()
+        || (is_new_cluster && secret::root_secret_name(cluster).is_some())
+    {
         let own = names::root_password(&cluster.name_any());
         inputs.secret("RESTORE_ROOT_PASSWORD", &own, secret::PASSWORD, true);
     } else if let Some(secret) =
@@ -351,8 +362,7 @@ pub(crate) fn with_helper_settings(pod: Pod, cluster: Option<&EtcdCluster>) -> P
         // Without a quorum, the operator cannot update its own copy of the password.
         inputs.secret("ETCD_SPEC_PASSWORD", &secret, secret::PASSWORD, true);
     }
-    let in_place = cluster.status.as_ref().and_then(|status| status.restore_in_place.as_ref());
-    if let Some(restore) = in_place.filter(|restore| restore.member == pod.name_any()) {
+    if let Some(restore) = in_place {
         inputs.set("RESTORE_REPLACES", &restore.cluster_id);
         restore.requested_at.iter().for_each(|time| inputs.set("RESTORE_REQUESTED_AT", time.0.to_string()));
     }
@@ -404,16 +414,12 @@ pub(super) fn restore_pod(
     // Tells the agent whether the spec has a password, in case the data has authentication enabled.
     inputs.secret("ETCD_USERNAME", &own, secret::USERNAME, true);
     inputs.mount(tools(), TOOLS, true);
-    inputs.location(&restore.source, SOURCE, true);
-    inputs.private_keys(&restore.source);
-    restore.source.target.iter().for_each(|target| inputs.target(target));
-    if restore.source.allow_missing_hash {
-        inputs.set("RESTORE_ALLOW_MISSING_HASH", "true");
-    }
-    let tls = member.spec.tls.as_ref().filter(|tls| tls.client_server_secret_ref.is_some());
-    if !restore.source.allow_plaintext && !tls.is_some_and(|tls| tls.client_mtls) {
-        inputs.set("RESTORE_CLIENT_TLS", tls.map_or(ClientTlsMode::None, |_| ClientTlsMode::Server).as_str());
-    }
+    let tls = match member.spec.tls.as_ref().filter(|tls| tls.client_server_secret_ref.is_some()) {
+        Some(tls) if tls.client_mtls => ClientTlsMode::Mutual,
+        Some(_) => ClientTlsMode::Server,
+        None => ClientTlsMode::None,
+    };
+    inputs.source(&restore.source, tls);
     let (account, identity) = (inputs.account.clone(), inputs.labels.clone());
     let agent = format!("{TOOLS}/agent");
     let (mut container, volumes) =

@@ -23,6 +23,7 @@ mod rotation;
 mod snapshot_verification;
 mod tls_api_requests;
 pub(crate) mod tls_transition;
+mod undo;
 mod users;
 
 use std::collections::BTreeSet;

@@ -6,12 +6,17 @@
 - case: an unknown word for existing keys
   spec: {clusterRef: {name: db}, prefix: /a/, existingKeys: Merge, source: {pvc: {claimName: c, subPath: a.db}}}
   refused: existingKeys
-- case: a prefix without its slash
-  spec: {clusterRef: {name: db}, prefix: /a, source: {pvc: {claimName: c, subPath: a.db}}}
-  refused: ends with a slash
-- case: the prefix of all tenants
-  spec: {clusterRef: {name: db}, prefix: /, source: {pvc: {claimName: c, subPath: a.db}}}
-  refused: ends with a slash
+- case: a point in a folder, for keys that begin with any text
+  spec: {clusterRef: {name: db}, prefix: /café, existingKeys: Keep, source: {pvc: {claimName: c}, target: {revision: 7}}}
+- case: an empty prefix
+  spec: {clusterRef: {name: db}, prefix: "", source: {pvc: {claimName: c, subPath: a.db}}}
+  refused: must not be empty
+- case: a prefix with a control character
+  spec: {clusterRef: {name: db}, prefix: "/a\n", source: {pvc: {claimName: c, subPath: a.db}}}
+  refused: prefix
+- case: a folder that may be empty
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c}, target: {latest: true, allowEmpty: true}}}
+  refused: must not empty the prefix
 - case: a cluster without a name
   spec: {clusterRef: {name: ""}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
   refused: must name the EtcdCluster
@@ -40,3 +45,6 @@
 - case: a name that no cluster can have
   spec: {clusterRef: {name: "?"}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
   refused: clusterRef.name must be a valid name
+- case: a target that names no point
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c}, target: {}}}
+  refused: exactly one of latest

@@ -6,7 +6,12 @@ spec:
   clusterRef: {name: db}
   prefix: /a/
   existingKeys: Replace
+  keepWritesAfter: 4000
+  dryRun: true
   source:
+    allowMissingHash: true
+    allowPlaintext: true
+    target: {revision: 3000, cluster: ns/db}
     s3:
       endpoint: https://s3.example.com
       bucket: backups
@@ -28,6 +33,7 @@ status:
     etcdVersion: 3.6.16
     clusterID: 00000000000000ab
     corruptAlarm: true
+    changes: {returned: 1, changed: 2, deleted: 3, unchanged: 4, writtenMeanwhile: 5, leaseEnded: 6, terminating: 7, revisionBefore: 8}
     verifiedAt: "2026-01-01T00:02:00Z"
     checkedAt: "2026-01-01T01:01:00Z"
     missingSince: "2026-01-01T02:01:00Z"

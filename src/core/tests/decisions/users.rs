@@ -235,6 +235,10 @@ fn a_spec_that_says_nothing_of_users_deletes_none_and_reports_those_that_are_lef
     world.run(None);
     world.s.cluster.users = None;
     assert_eq!(world.run(None), Some(Reason::UsersLeftBehind));
+    world.s.cluster.restores = true;
+    assert_eq!(world.run(None), None, "a clone's spec has never had them");
+    world.s.cluster.root.as_mut().unwrap().has_reported_users = true;
+    assert_eq!(world.run(None), Some(Reason::UsersLeftBehind));
     (world.s.cluster.users, world.s.cluster.paused) = (Some(Arc::default()), true);
     assert_eq!(world.run(None), Some(Reason::UsersPending));
     assert!(may(&world.etcd, Access::Read));

@@ -142,13 +142,15 @@ impl UsersMemory {
 
     /// The condition UsersReady. None if there is nothing to report. While it is Unknown, the status stays as it is.
     pub fn condition(&self, s: &ClusterSituation) -> Option<Condition> {
-        s.cluster.root.as_ref()?;
+        let root = s.cluster.root.as_ref()?;
         let work = self.work.as_ref().filter(|work| work.is_for(s));
         let settled = work.filter(|work| work.settled.is_some());
         let unknown = || (Reason::NotKnownYet, "the operator has not checked etcd's users yet".to_owned());
         // One failure is usual while a member restarts.
         let failing = work.filter(|work| work.failures > 1);
         let (reason, message) = match (&s.cluster.users, failing, settled) {
+            // Its users came with the data, from the spec of another cluster.
+            (None, _, Some(_)) if s.cluster.restores && !root.has_reported_users => return None,
             (None, _, Some(work)) => left_behind(&work.managed)?,
             (None, _, None) => unknown(),
             (Some(_), Some(work), _) => (Reason::UsersNotApplied, work.last_failure.clone()),

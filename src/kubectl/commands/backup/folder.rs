@@ -15,14 +15,14 @@ use crate::{
 };
 
 /// Whether the argument names a folder. A directory that exists wins over a cluster of its name.
-pub(super) fn is_folder(text: &str) -> bool {
+pub(in crate::commands) fn is_folder(text: &str) -> bool {
     let is_name =
         |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
     let name = text.split_once('/').filter(|(kind, _)| is_cluster_kind(kind)).map_or(text, |(_, name)| name);
     Path::new(text).is_dir() || !name.splitn(2, '/').all(is_name)
 }
 
-pub(super) fn has_options(FolderArgs { of, store, store_ca }: &FolderArgs) -> bool {
+pub(in crate::commands) fn has_options(FolderArgs { of, store, store_ca }: &FolderArgs) -> bool {
     of.is_some() || store.endpoint.is_some() || store.region.is_some() || store_ca.is_some()
 }
 
@@ -119,8 +119,18 @@ pub(super) fn destination(
     Ok((location, note))
 }
 
+/// The source of a restore from this folder. The variables count as for a schedule.
+pub(in crate::commands) fn source(
+    url: &str,
+    store: &StoreArgs,
+    secret: Option<&str>,
+) -> Result<SnapshotLocation, Failure> {
+    let has_flags = store.endpoint.is_some() || store.region.is_some();
+    location(url, &or_variables(url, store, |name| variable(name).filter(|_| !has_flags)), secret)
+}
+
 /// The variables that a helper Pod would get for this folder, with the credentials of this process.
-pub(super) fn settings(
+pub(in crate::commands) fn settings(
     folder: &str,
     FolderArgs { of, store, store_ca }: &FolderArgs,
     namespace: Option<&str>,

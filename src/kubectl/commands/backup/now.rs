@@ -2,9 +2,12 @@
 
 use std::{sync::OnceLock, time::Duration};
 
-use etcd_operator_api::{EtcdSnapshot, EtcdSnapshotSpec, Reason, SnapshotPhase, conditions};
+use etcd_operator_api::{
+    EtcdCluster, EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, Reason, SnapshotArtifact,
+    SnapshotLocation, SnapshotPhase, conditions,
+};
 use etcd_operator_kubernetes::client::by_name;
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::Timestamp};
 use kube::{ResourceExt as _, api::PostParams};
 use serde_json::{Value, json};
 
@@ -27,28 +30,48 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let cluster = kubernetes.cluster(args.arg.cluster.as_deref()).await?;
-    let (namespace, cluster) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    outcome["cluster"] = json!(format!("{namespace}/{cluster}"));
-    let backups = Backups::read(kubernetes, &namespace, &cluster).await?;
-    let schedule = backups.schedule(&cluster, args.schedule.as_deref())?.spec.clone();
+    let (namespace, of) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    outcome["cluster"] = json!(format!("{namespace}/{of}"));
+    let backups = Backups::read(kubernetes, &namespace, &of).await?;
+    let destination = backups.schedule(&of, args.schedule.as_deref())?.spec.destination.clone();
     handover::check_operator(kubernetes).await?;
     // Unlike the name of a scheduled snapshot, which the catalog reads a schedule from.
-    let name = format!("{cluster}-{}-manual", Timestamp::now().strftime("%Y%m%d-%H%M%S"));
-    let spec = EtcdSnapshotSpec {
-        cluster_ref: schedule.cluster_ref,
-        prefix: None,
-        destination: schedule.destination,
-    };
-    let api = kubernetes.api::<EtcdSnapshot>(&namespace);
-    let (params, snapshot) = (PostParams::default(), EtcdSnapshot::new(&name, spec));
-    request(format!("creating EtcdSnapshot {name}"), api.create(&params, &snapshot)).await?;
+    let name = format!("{of}-{}-manual", Timestamp::now().strftime("%Y%m%d-%H%M%S"));
+    create(kubernetes, &cluster, &name, destination).await?;
     outcome["snapshot"] = json!(name);
-    screen.say(format!(
-        "{namespace}/{cluster}: EtcdSnapshot {name} is created. Retention does not delete it"
-    ))?;
-    let stored = OnceLock::new();
+    screen.say(format!("{namespace}/{of}: EtcdSnapshot {name} is created. Retention does not delete it"))?;
+    if let Some(artifact) = await_stored(kubernetes, &cluster, &name, args.wait.limit.timeout, screen).await?
+    {
+        outcome["artifact"] = json!(artifact);
+    }
+    Ok(())
+}
+
+/// Creates the EtcdSnapshot `name`.
+pub(in crate::commands) async fn create(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    name: &str,
+    destination: SnapshotLocation,
+) -> Result<(), Failure> {
+    let cluster_ref = LocalObjectReference { name: cluster.name_any() };
+    let snapshot = EtcdSnapshot::new(name, EtcdSnapshotSpec { cluster_ref, prefix: None, destination });
+    let (api, params) = (kubernetes.api(&cluster.namespace().unwrap_or_default()), PostParams::default());
+    request(format!("creating EtcdSnapshot {name}"), api.create(&params, &snapshot)).await.map(drop)
+}
+
+/// Follows the EtcdSnapshot `name`. None if the user does not want to wait.
+pub(in crate::commands) async fn await_stored(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    name: &str,
+    timeout: Duration,
+    screen: &mut Screen<'_>,
+) -> Result<Option<SnapshotArtifact>, Failure> {
+    let (namespace, stored) = (cluster.namespace().unwrap_or_default(), OnceLock::new());
+    let api = kubernetes.api::<EtcdSnapshot>(&namespace);
     let step = async || {
-        let found = request(format!("reading EtcdSnapshot {name}"), by_name::find(&api, &name)).await?;
+        let found = request(format!("reading EtcdSnapshot {name}"), by_name::find(&api, name)).await?;
         let found = found.ok_or_else(|| Failure::refused(format!("EtcdSnapshot {name} was deleted")))?;
         let step = step(&found);
         if matches!(step, Step::Done(_)) {
@@ -56,19 +79,29 @@ pub(super) async fn run(
         }
         Ok(step)
     };
-    let changes = vec![changes::<EtcdSnapshot>(kubernetes, &namespace, named(&name))];
+    let changes = vec![changes::<EtcdSnapshot>(kubernetes, &namespace, named(name))];
     let fate = format!("No snapshot is stored. To end this attempt, run kubectl delete etcdsnapshot {name}");
-    handover::await_done(kubernetes, changes, args.wait.limit.timeout, screen, &fate, step).await?;
-    if let Some(artifact) = stored.get() {
-        outcome["artifact"] = json!(artifact);
-    }
-    Ok(())
+    handover::await_done(kubernetes, changes, timeout, screen, &fate, step).await?;
+    Ok(stored.into_inner().flatten())
 }
 
 pub(super) fn step(snapshot: &EtcdSnapshot) -> Step {
-    let status = snapshot.status.clone().unwrap_or_default();
+    step_of(snapshot.status.as_ref(), "the EtcdSnapshot", |message, artifact| {
+        let (revision, bytes) =
+            (artifact.revision.unwrap_or_default(), artifact.size_bytes.unwrap_or_default());
+        format!("{message}: {}, revision {revision}, {}", artifact.uri, size(bytes.unsigned_abs()))
+    })
+}
+
+/// How far the helper Pod of `object` is. `done` gets the last message and the result, and returns the line for the user.
+pub(in crate::commands) fn step_of(
+    status: Option<&EtcdSnapshotStatus>,
+    object: &str,
+    done: impl FnOnce(&str, &SnapshotArtifact) -> String,
+) -> Step {
+    let status = status.cloned().unwrap_or_default();
     let Some(ready) = conditions::find(&status.conditions, conditions::READY) else {
-        return Step::Unread("the EtcdSnapshot".to_owned());
+        return Step::Unread(object.to_owned());
     };
     // An autoscaler may take minutes to add a node.
     let fails = ready
@@ -76,13 +109,7 @@ pub(super) fn step(snapshot: &EtcdSnapshot) -> Step {
         .parse()
         .is_ok_and(|reason: Reason| reason.is_warning() && reason != Reason::PodUnschedulable);
     match (status.phase, &status.artifact) {
-        (Some(SnapshotPhase::Complete), Some(artifact)) => Step::Done(format!(
-            "{}: {}, revision {}, {}",
-            ready.message,
-            artifact.uri,
-            artifact.revision.unwrap_or_default(),
-            size(artifact.size_bytes.unwrap_or_default().unsigned_abs())
-        )),
+        (Some(SnapshotPhase::Complete), Some(artifact)) => Step::Done(done(&ready.message, artifact)),
         (Some(SnapshotPhase::Failed), _) => Step::Blocked(ready.message.clone(), Duration::ZERO),
         (Some(SnapshotPhase::Pending), _) => Step::Blocked(ready.message.clone(), PATIENCE),
         _ if fails => Step::Blocked(ready.message.clone(), PATIENCE),

@@ -43,6 +43,11 @@ pub(in crate::commands) fn parse(text: &str, now: Timestamp) -> Result<Target, S
     Ok(Target::Time(Time(u64::try_from(time.as_millisecond()).map_err(|_| "is before 1970")?)))
 }
 
+/// The same for the end of a period, where a duration means that long ago.
+pub(in crate::commands) fn parse_bound(text: &str, now: Timestamp) -> Result<Target, String> {
+    parse(text, now).or_else(|why| parse(&format!("{text} ago"), now).map_err(|_| why))
+}
+
 fn parse_absolute(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     // Without a colon, the minutes of 09-15 would be read as an offset.
     if let Some(time) = text.parse().ok().filter(|_| text.contains(':') || text.ends_with('z')) {

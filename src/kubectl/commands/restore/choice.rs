@@ -21,6 +21,9 @@ use crate::{
     output::units::ago,
 };
 
+pub(super) const ENCRYPTED: &str =
+    "the backup is encrypted. Put its private key into a Secret, and name that with --identity-secret";
+
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) source: RestoreSource,
@@ -32,6 +35,17 @@ pub(super) struct Choice {
     pub(super) moment: String,
 }
 
+/// The target of `--at`.
+pub(super) fn parse_target(args: &RestoreArgs, now: Timestamp) -> Result<Target, Failure> {
+    let refused = |why: String| Failure::refused(format!("--at {:?} {why}", args.at));
+    match (point::parse(&args.at, now).map_err(refused)?, from_timestamp(now)) {
+        (Target::Time(time), now) if time > now => {
+            Err(refused(format!("is in the future. It is {} now", show_time(now))))
+        }
+        (target, _) => Ok(target),
+    }
+}
+
 /// `cluster` is `namespace/name`.
 pub(super) fn choose(
     backups: &Backups,
@@ -39,16 +53,7 @@ pub(super) fn choose(
     args: &RestoreArgs,
     now: Timestamp,
 ) -> Result<Choice, Failure> {
-    let target =
-        point::parse(&args.at, now).map_err(|why| Failure::refused(format!("--at {:?} {why}", args.at)))?;
-    let now = from_timestamp(now);
-    if matches!(target, Target::Time(time) if time > now) {
-        return Err(Failure::refused(format!(
-            "--at {:?} is in the future. It is {} now",
-            args.at,
-            show_time(now)
-        )));
-    }
+    let (target, now) = (parse_target(args, now)?, from_timestamp(now));
     let chosen = args.schedule.as_deref().map(|name| backups.schedule(cluster, Some(name))).transpose()?;
     let schedules = || backups.schedules.iter().filter(|it| chosen.is_none_or(|chosen| chosen == *it));
     let mut stored = backups.stored();
@@ -103,9 +108,7 @@ pub(super) fn choose(
             Some(LocalObjectReference { name });
     }
     if choice.source.encryption.as_ref().is_some_and(|keys| keys.secret_ref.is_none()) {
-        return Err(Failure::refused(
-            "the backup is encrypted. Put its private key into a Secret, and name that with --identity-secret",
-        ));
+        return Err(Failure::refused(ENCRYPTED));
     }
     Ok(choice)
 }
@@ -120,11 +123,7 @@ fn last_before<'a>(stored: &'a [Stored<'a>], target: Target) -> Option<&'a Store
 
 fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Choice {
     let (name, folder) = (object.name_any(), object.spec.destination.clone());
-    let (mut location, file) = (folder.clone(), folder.file_name(&name));
-    if let Some(path) = path(&mut location) {
-        let parent = path.as_deref().unwrap_or_default().trim_end_matches('/');
-        *path = Some(if parent.is_empty() { file } else { format!("{parent}/{file}") });
-    }
+    let location = file_in(&folder, &folder.file_name(&name));
     let revision = artifact.revision.map(|revision| format!(" at revision {revision}")).unwrap_or_default();
     Choice {
         source: RestoreSource { location, ..RestoreSource::default() },
@@ -293,6 +292,16 @@ fn in_windows(
         wanted.cluster = Some(window?.cluster_id.clone());
     }
     Some((wanted, moment))
+}
+
+/// The location of one file in this folder.
+pub(super) fn file_in(folder: &SnapshotLocation, file: &str) -> SnapshotLocation {
+    let mut location = folder.clone();
+    if let Some(path) = path(&mut location) {
+        let parent = path.as_deref().unwrap_or_default().trim_end_matches('/');
+        *path = Some(if parent.is_empty() { file.to_owned() } else { format!("{parent}/{file}") });
+    }
+    location
 }
 
 /// The key or the path in the store.

@@ -9,24 +9,22 @@ use serde_json::{Value, json};
 
 use super::{Plan, original::Original};
 
-/// The cluster `name`, for the backup of the cluster `of`.
-pub(super) fn cluster(
-    name: &str,
-    of: &str,
-    original: Original,
-    source: RestoreSource,
-) -> (EtcdCluster, Plan) {
+/// The cluster `new`, for the backup of the cluster `of`. Both are namespace/name.
+pub(super) fn cluster(new: &str, of: &str, original: Original, source: RestoreSource) -> (EtcdCluster, Plan) {
     let Original { mut spec, mut how, .. } = original;
     (spec.restore_in_place, spec.replicas) = (None, spec.replicas.max(1));
     spec.bootstrap = Some(BootstrapSpec { restore: Some(RestoreSpec { source }) });
     if std::mem::take(&mut spec.storage.medium) == StorageMedium::Memory {
         how += ". It gets volumes, because a restore into memory is not possible";
     }
-    if name != of {
-        how += &rename_cluster(&mut spec, of, name);
+    let (namespace, name) = new.split_once('/').unwrap_or_default();
+    if new != of {
+        how += &rename_cluster(&mut spec, of.split_once('/').unwrap_or_default().1, name);
     }
+    let mut cluster = EtcdCluster::new(name, spec);
+    cluster.metadata.namespace = Some(namespace.to_owned());
     let lacks = "the new cluster lacks every write after that, and has no schedule unless one names it. No existing data changes";
-    (EtcdCluster::new(name, spec), vec![("lost", lacks.to_owned()), ("spec", how)])
+    (cluster, vec![("lost", lacks.to_owned()), ("spec", how)])
 }
 
 /// Removes what belongs to the cluster `old` alone. Returns further sentences for the plan.

@@ -32,11 +32,12 @@ use crate::{
 /// For the old members to serve again after a withdrawal. It takes under a minute, unless volumes have to be attached.
 const RETURN: Duration = Duration::from_secs(300);
 
-/// The cluster with the request, as a manifest.
+/// The cluster with the request, as a manifest. `discarded` is the number of later writes, if that is known.
 pub(super) fn request(
     cluster: &EtcdCluster,
     source: RestoreSource,
     folder: SnapshotLocation,
+    discarded: Option<u64>,
     &RestoreArgs { skip_snapshot, stop_first, .. }: &RestoreArgs,
 ) -> Result<(EtcdCluster, Plan), Failure> {
     let (name, status) = (cluster.name_any(), cluster.status_or_default());
@@ -73,7 +74,10 @@ pub(super) fn request(
     };
     let time = if stop_first { "until the restore ends" } else { "for some seconds" };
     let outage = format!("etcd is down {time}. The members and the cluster ID are new");
-    Ok((edited, vec![("lost", format!("every write after that. {saved}")), ("outage", outage)]))
+    let count = discarded.map(|count| format!(", {count} so far")).unwrap_or_default();
+    let instead = "to restore only some keys and keep all other writes, use --prefix instead of --in-place";
+    let lost = format!("every write after that{count}. {saved}");
+    Ok((edited, vec![("lost", lost), ("outage", outage), ("or", instead.to_owned())]))
 }
 
 /// Changes `spec.restoreInPlace`, if it is still `from`.
@@ -435,7 +439,7 @@ mod tests {
             cluster.status.as_mut().unwrap().restore_request = serde_json::from_value(recorded).unwrap();
             let source = cluster.spec.restore_in_place.clone().unwrap().source;
             assert_eq!(
-                request(&cluster, source, SnapshotLocation::default(), &args).is_ok(),
+                request(&cluster, source, SnapshotLocation::default(), None, &args).is_ok(),
                 expired.is_some()
             );
         }

@@ -1,7 +1,7 @@
 //! The spec of the cluster that was backed up: that of its EtcdCluster, or the one that a snapshot has recorded. Where it is not
 //! known, the data gets mTLS.
 
-use etcd_operator_api::{ClientTls, ClientTlsMode, EtcdCluster, EtcdClusterSpec, SelfSigned};
+use etcd_operator_api::{AuthSpec, ClientTls, ClientTlsMode, EtcdCluster, EtcdClusterSpec, SelfSigned};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 
@@ -67,7 +67,7 @@ fn recorded(snapshot: &Stored<'_>, restored: &Stored<'_>) -> Option<Original> {
     let (mut spec, lacks) = EtcdClusterSpec::from_record(record)?;
     spec.version = version(restored).unwrap_or(spec.version);
     let mut how = format!(
-        "the one that EtcdSnapshot {} has recorded, with etcd {}",
+        "the one that snapshot {} has recorded, with etcd {}",
         snapshot.object.name_any(),
         spec.version
     );
@@ -92,8 +92,15 @@ fn minimal(stored: &[Stored<'_>], chosen: Option<&Stored<'_>>) -> Original {
     if bytes > 1 << 30 {
         spec.options.get_or_insert_default().quota_backend_bytes = Some(bytes.saturating_mul(3) / 2);
     }
+    let has_auth = chosen.is_some_and(|it| it.artifact.auth_revision > Some(0));
+    spec.auth = has_auth.then(|| AuthSpec { enabled: true, ..AuthSpec::default() });
+    let auth = if has_auth {
+        ", and auth with a generated password"
+    } else {
+        ". A backup with auth needs spec.auth"
+    };
     let how = format!(
-        "not recorded, so: {} members of {} with {} each. A backup with auth needs spec.auth. For another spec, edit and apply the output of --dry-run",
+        "not recorded, so: {} members of {} with {} each{auth}. For another spec, edit and apply the output of --dry-run",
         spec.replicas, spec.version, spec.storage.size.0
     );
     Original { spec, how, is_known: false }

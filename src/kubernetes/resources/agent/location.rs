@@ -1,9 +1,9 @@
 //! Tells the agent where backups are, and gives it the credentials and keys for them.
 
-use etcd_operator_api::{RestoreTarget, SnapshotLocation, names};
+use etcd_operator_api::{ClientTlsMode, RestoreSource, RestoreTarget, SnapshotLocation, names};
 use k8s_openapi::api::core::v1::{EnvVar, KeyToPath};
 
-use super::ContainerInputs;
+use super::{ContainerInputs, SOURCE};
 use crate::resources::volumes;
 
 /// Where the Secret with age's private keys is mounted.
@@ -77,7 +77,20 @@ impl ContainerInputs {
         self.set("AGE_SECRET", &secret.name);
     }
 
-    pub(super) fn target(&mut self, target: &RestoreTarget) {
+    /// The backup that a restore reads, for a cluster with this client TLS.
+    pub(super) fn source(&mut self, source: &RestoreSource, tls: ClientTlsMode) {
+        self.location(source, SOURCE, true);
+        self.private_keys(source);
+        source.target.iter().for_each(|target| self.target(target));
+        if source.allow_missing_hash {
+            self.set("RESTORE_ALLOW_MISSING_HASH", "true");
+        }
+        if !source.allow_plaintext && tls != ClientTlsMode::Mutual {
+            self.set("RESTORE_CLIENT_TLS", tls.as_str());
+        }
+    }
+
+    fn target(&mut self, target: &RestoreTarget) {
         let point = match (&target.time, target.revision) {
             (Some(time), _) => time.0.to_string(),
             (_, Some(revision)) => revision.to_string(),

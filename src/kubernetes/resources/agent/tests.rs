@@ -346,12 +346,12 @@ fn a_recorder_mounts_the_keys_of_the_store_and_no_other_secret_beside_them() {
 }
 
 #[test]
-fn a_restore_sets_the_password_of_root_only_if_the_operator_generates_it() {
+fn a_restore_into_a_new_cluster_sets_the_password_of_root() {
     for named in [Value::Null, json!({"name": "r"})] {
         let auth = json!({"enabled": true, "allowPlaintext": true, "rootCredentialsSecretRef": named});
         let source = json!({"pvc": {"claimName": "backups", "subPath": "one.db"}});
         let pod = member_pod(json!({"auth": auth, "bootstrap": {"restore": {"source": source}}})).to_string();
         assert!(pod.contains("restore-agent"), "{pod}");
-        assert_eq!(pod.contains("RESTORE_ROOT_PASSWORD"), named.is_null());
+        assert!(pod.contains("RESTORE_ROOT_PASSWORD"), "{pod}");
     }
 }

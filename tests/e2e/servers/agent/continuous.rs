@@ -3,11 +3,13 @@
 mod age;
 mod buckets;
 mod damage;
+mod history;
 mod interruptions;
 mod load;
 mod random;
 mod stored;
 mod targets;
+mod undo;
 
 use std::{
     net::SocketAddr,

@@ -158,7 +158,7 @@ async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_tou
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_file_or_one_of_the_other_kind_is_refused_by_name_before_any_write() {
+async fn a_damaged_file_is_refused_by_name_before_any_write_and_a_good_one_starts_no_member() {
     let etcd = Shared::start("3.6", &[]).await;
     etcd.fill("/a/", 200, 100).await;
     let artifact = etcd.save("/a/", &[]).unwrap();
@@ -175,14 +175,12 @@ async fn a_damaged_file_or_one_of_the_other_kind_is_refused_by_name_before_any_w
     let member = Server::new(version("3.6"), "b", &[]);
     let refused = support::restore(&member, version("3.6"), &volume(&etcd.folder.0, "one.db")).unwrap_err();
     assert!(refused.contains("one.db") && refused.contains("keys of one prefix"), "{refused}");
-    support::save(&etcd.server, &volume(&etcd.folder.0, ""), "whole", "w").unwrap();
     let flipped = |at: usize| {
         let mut all = good.clone();
         all[at] ^= 1;
         all
     };
     for (content, why) in [
-        (fs::read(etcd.folder.0.join("whole.db")).unwrap(), "a whole cluster"),
         (vec![], "it is empty"),
         (b"<html>502 Bad Gateway</html>".to_vec(), "it is a web page"),
         (body.to_vec(), "cut short"),

@@ -230,6 +230,42 @@ spec:
                     description: The revision of users and roles. Only in snapshots of a continuous backup with authentication.
                     format: int64
                     type: integer
+                  changes:
+                    description: What an EtcdPrefixRestore has done with the keys, or would do. Absent in an EtcdSnapshot.
+                    properties:
+                      changed:
+                        description: Keys that were overwritten.
+                        format: int64
+                        type: integer
+                      deleted:
+                        description: Keys that were deleted.
+                        format: int64
+                        type: integer
+                      leaseEnded:
+                        description: Keys that were left alone, because their lease has ended.
+                        format: int64
+                        type: integer
+                      returned:
+                        description: Keys that were absent, and are back.
+                        format: int64
+                        type: integer
+                      revisionBefore:
+                        description: The cluster's revision before the first write. Restoring the prefix to it undoes the restore.
+                        format: int64
+                        type: integer
+                      terminating:
+                        description: 'Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again.'
+                        format: int64
+                        type: integer
+                      unchanged:
+                        description: Keys that needed no write.
+                        format: int64
+                        type: integer
+                      writtenMeanwhile:
+                        description: Keys that were left alone, because a client wrote them during the restore.
+                        format: int64
+                        type: integer
+                    type: object
                   checkedAt:
                     description: When a Pod of its schedule last found the file. Absent with a continuous backup, whose recorder looks for the files.
                     format: date-time

@@ -1,19 +1,19 @@
 //! Verifies the stores that a cluster's schedules and EtcdSnapshots name, and compares them with what those objects say.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
 
 use etcd_operator_api::{EtcdSnapshotSchedule, RestorableWindow, SnapshotLocation};
 use etcd_operator_backup::{Audit, Catalog, Settings};
 use etcd_operator_core::kinds::windows::Span;
-use etcd_operator_kubernetes::{client::by_name, resources::location_key};
-use k8s_openapi::api::core::v1::Secret;
+use etcd_operator_kubernetes::resources::location_key;
 use kube::ResourceExt as _;
 
 use super::{Report, keys, read};
 use crate::{
-    args::backup::{FolderArgs, VerifyArgs},
+    args::backup::VerifyArgs,
     backups::{self, Backups, Stored},
-    connect::{Kubernetes, request},
+    commands::backup::store::{advise, settings},
+    connect::Kubernetes,
     failure::Failure,
 };
 
@@ -73,59 +73,6 @@ fn locations(backups: &Backups) -> Vec<&SnapshotLocation> {
     let snapshots = backups.stored().into_iter().rev().map(|it| &it.object.spec.destination);
     let mut seen = BTreeSet::new();
     schedules.chain(snapshots).filter(|location| seen.insert(location_key(location))).collect()
-}
-
-/// Adds what a helper Pod would get for this location. The flags replace an address that works only within Kubernetes.
-async fn settings(
-    kubernetes: &Kubernetes,
-    namespace: &str,
-    location: &SnapshotLocation,
-    FolderArgs { store, store_ca, .. }: &FolderArgs,
-    mut settings: Settings,
-) -> Result<Settings, Failure> {
-    let mut location = location.clone();
-    if let Some(s3) = &mut location.s3 {
-        s3.force_path_style |= store.endpoint.as_ref().is_some_and(|own| !own.contains(".amazonaws.com"));
-        s3.endpoint = store.endpoint.clone().unwrap_or(s3.endpoint.clone());
-        s3.region = store.region.clone().or(s3.region.take());
-    }
-    if let Some(azure) = &mut location.azure {
-        azure.endpoint = store.endpoint.clone().or(azure.endpoint.take());
-    }
-    location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));
-    if let Some((name, credentials)) = location.credentials() {
-        let api = kubernetes.api::<Secret>(namespace);
-        let secret = request(format!("reading the store's Secret {name}"), by_name::get(&api, name))
-            .await
-            .map_err(|failure| {
-                Failure::refused(format!(
-                    "{failure}. With credentials of your own, name the folder instead of the cluster"
-                ))
-            })?;
-        let data = secret.data.unwrap_or_default();
-        for credential in credentials {
-            // An empty value hides the variable of this process, which is meant for other credentials.
-            let value = data.get(credential.key).map(|value| String::from_utf8_lossy(&value.0).into_owned());
-            settings.set(credential.variable, value.unwrap_or_default());
-        }
-    }
-    if let Some(file) = store_ca {
-        settings.set("S3_CA", "");
-        settings.set("STORE_CA", fs::read_to_string(file).map_err(Failure::file(file))?);
-    }
-    Ok(settings)
-}
-
-fn advise(failure: &Failure, location: &SnapshotLocation) -> String {
-    let identity = match location.credentials() {
-        Some(_) => "",
-        None => {
-            ". The store is used with workload identity, so this command needs credentials in its environment"
-        }
-    };
-    format!(
-        "the store cannot be read from here: {failure}{identity}. If only Pods reach the store, use kubectl port-forward, and give that address with --endpoint"
-    )
 }
 
 /// What the objects promise for this location, and the store does not have.

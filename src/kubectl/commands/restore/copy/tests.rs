@@ -20,7 +20,7 @@ fn restored(into: &str, live: Value, snapshots: &[Value], plaintext: bool) -> (V
     let live: Option<EtcdCluster> = serde_json::from_value(live).unwrap();
     let mut original = original::find(live.as_ref(), &backups.stored(), Some("s1"));
     original.protect(plaintext);
-    let (copy, mut plan) = cluster(into, "db", original, RestoreSource::default());
+    let (copy, mut plan) = cluster(&format!("a/{into}"), "a/db", original, RestoreSource::default());
     (json!(copy.spec), plan.remove(1).1)
 }
 
@@ -40,7 +40,7 @@ fn a_deleted_cluster_comes_back_with_its_recorded_spec_and_the_version_of_its_da
     for field in ["replicas", "tls", "auth", "clients", "options", "clientService", "deletionProtection"] {
         assert_eq!(spec[field], protected()[field], "{field}");
     }
-    assert_eq!(how, "the one that EtcdSnapshot s1 has recorded, with etcd 3.5.35");
+    assert_eq!(how, "the one that snapshot s1 has recorded, with etcd 3.5.35");
     let unusual = json!({"version": "3.6.16", "replicas": 0, "storage": {"medium": "Memory"}});
     let (spec, _) = restored("db", Value::Null, &[snapshot(1, "a", &unusual)], false);
     assert_eq!(

@@ -50,8 +50,9 @@ fn answer(head: &str, id: &Value, segments: u64) -> Option<(u16, Vec<u8>)> {
     Some((200, [file.as_bytes(), &Sha256::digest(&file)].concat()))
 }
 
-/// The requests until the first recorder records, the second does, a restore reads data, and retention deletes a segment.
-async fn requests(segments: u64) -> [usize; 4] {
+/// The requests until the first recorder records, the second does, a restore reads data, `history` has read the last ten minutes,
+/// and retention deletes a segment.
+async fn requests(segments: u64) -> [usize; 5] {
     let (store, server) = (Store::start(false).await, Server::seed(version("3.6"), &[]).await);
     let folder = store.store.file("prod");
     save_base(&server, &store.at("prod"), "0");
@@ -82,14 +83,26 @@ async fn requests(segments: u64) -> [usize; 4] {
     );
     restores(&with(place.clone(), "RESTORE_TARGET", &time(segments / 3).to_rfc3339())).unwrap();
     let restore = until("GET /backups/prod/0.db ");
+    let mut plugin = Command::new(program("kubectl-etcd"));
+    plugin.args([
+        "history",
+        "s3://backups/prod",
+        "--endpoint",
+        &front.url,
+        "--since",
+        &time(segments - 120).to_rfc3339(),
+    ]);
+    let output = plugin.env_clear().envs(place.clone()).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let history = front.seen().len();
     let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "1"), ("KEEP_FROM_TIME", &time(10).to_rfc3339())];
     assert!(delete(&changed(place.clone(), &keep), "0", "0", "").unwrap().contains("and 10 segments"));
-    [unmarked, marked, restore, until("DELETE /backups/prod/segments")]
+    [unmarked, marked, restore, history, until("DELETE /backups/prod/segments")]
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_times_the_segments_take_at_most_twice_the_requests() {
     let (young, old) = (requests(1_001).await, requests(1_000_001).await);
     println!("{young:?} {old:?}");
-    assert!(old[0] <= 30 && (1..4).all(|n| old[n] <= 2 * young[n]));
+    assert!(old[0] <= 30 && (1..5).all(|n| old[n] <= 2 * young[n]));
 }

@@ -1,0 +1,74 @@
+//! A key with its value as etcd stores it, and what the value tells if it is a Kubernetes object.
+
+use bytes::Bytes;
+use prost::Message as _;
+use serde_json::Value;
+
+/// `mvccpb.KeyValue`, as far as a restore of the key needs it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Pair {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) value: Bytes,
+    #[prost(int64, tag = "6")]
+    pub(crate) lease: i64,
+}
+
+/// `runtime.Unknown`, which follows the magic number of an object in protobuf.
+#[derive(prost::Message)]
+struct Envelope {
+    #[prost(message, optional, tag = "2")]
+    object: Option<Object>,
+}
+
+#[derive(prost::Message)]
+struct Object {
+    #[prost(message, optional, tag = "1")]
+    metadata: Option<Metadata>,
+}
+
+#[derive(prost::Message)]
+struct Metadata {
+    #[prost(message, optional, tag = "9")]
+    deletion_timestamp: Option<()>,
+}
+
+/// Whether the value is a Kubernetes object with a `deletionTimestamp`. Kubernetes writes that before it deletes an object with
+/// finalizers, and deletes the object again if it comes back like that. Encryption at rest hides it.
+pub(crate) fn is_terminating(value: &[u8]) -> bool {
+    match value {
+        [b'k', b'8', b's', 0, envelope @ ..] => {
+            Envelope::decode(envelope).ok().and_then(|it| it.object?.metadata?.deletion_timestamp).is_some()
+        }
+        // Parsing is far slower than the search.
+        [b'{', ..] if str::from_utf8(value).is_ok_and(|text| text.contains("\"deletionTimestamp\"")) => {
+            serde_json::from_slice::<Value>(value)
+                .is_ok_and(|it| it["metadata"]["deletionTimestamp"].is_string())
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_deletion_timestamp_of_the_object_itself_counts() {
+        // A name, and then a creationTimestamp (0x42) or a deletionTimestamp (0x4a).
+        let protobuf = |tag: u8| [b"k8s\0\x0a\x00\x12\x09\x0a\x07\x0a\x01a", &[tag, 2, 8, 1][..]].concat();
+        for (value, expected) in [
+            (&br#"{"kind":"A","metadata":{"deletionTimestamp":"2027-01-01T00:00:00Z"}}"#[..], true),
+            (br#"{"metadata":{"deletionTimestamp":null}}"#, false),
+            (br#"{"metadata":{},"spec":{"metadata":{"deletionTimestamp":"2027-01-01T00:00:00Z"}}}"#, false),
+            (br#"{"deletionTimestamp""#, false),
+            (&protobuf(0x4a), true),
+            (&protobuf(0x42), false),
+            (b"k8s\0\xff", false),
+            (b"k8s:enc:aescbc:v1:", false),
+        ] {
+            assert_eq!(is_terminating(value), expected, "{}", value.escape_ascii());
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Takes the keys of one prefix out of a backup, and keeps them in a local file. The prefix may not fit into memory.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufReader, BufWriter, Read as _, Write as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use etcd_operator_core::kinds::windows::Target;
+use etcd_operator_etcd::{Entry, KeyValue};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use tokio::task::spawn_blocking;
+
+use super::{file::Reader, record::RECORDS};
+use crate::{
+    bolt,
+    catalog::{Catalog, plan::Plan},
+    export,
+    failure::{Failure, failure, passing},
+    location::{self, Location},
+    object::Pair,
+    rebuild::{POSITION, survivors::Survivors},
+    restore::remove,
+    settings::env,
+};
+
+/// Where the keys come from. The environment has its address.
+pub(super) enum Source {
+    Folder(Target),
+    Snapshot,
+    PrefixFile(Arc<dyn Location>),
+}
+
+/// The keys. Every attempt finds them in the same order.
+pub(super) struct Extract {
+    path: PathBuf,
+    pub(super) uri: String,
+    /// The revision that the target has led to. None for a file that is taken as it is.
+    pub(super) revision: Option<i64>,
+    pub(super) count: u64,
+    /// A hash of the keys.
+    pub(super) content: String,
+}
+
+/// Writes each key after its length.
+struct Spool {
+    file: BufWriter<File>,
+    hash: Sha256,
+    count: u64,
+}
+
+impl Spool {
+    fn add(&mut self, pair: &[u8]) -> io::Result<()> {
+        self.count += 1;
+        self.hash.update(pair);
+        self.file.write_all(&(pair.len() as u64).to_be_bytes())?;
+        self.file.write_all(pair)
+    }
+
+    /// Adds the last version of each key under `prefix` that the database has not deleted.
+    fn add_database(mut self, database: &Path, prefix: &str) -> io::Result<Self> {
+        let mut survivors = Survivors::default();
+        bolt::walk_back(&File::open(database)?, b"key", &mut |position, pair| {
+            let key = KeyValue::decode(pair).map_err(io::Error::other)?.key;
+            let is_wanted = key.starts_with(prefix.as_bytes()) && !key.starts_with(RECORDS.as_bytes());
+            let lives = is_wanted && survivors.is_last(&key, false) && position.len() == POSITION;
+            if lives { self.add(pair) } else { Ok(()) }
+        })?;
+        Ok(self)
+    }
+}
+
+impl Extract {
+    /// Nothing of a damaged backup is returned. The folder `scratch` holds the unpacked snapshot meanwhile.
+    pub(super) async fn take(source: Source, prefix: &str, scratch: &Path) -> Result<Self, Failure> {
+        let (path, database) = (scratch.join("keys"), scratch.join("snapshot.db"));
+        [&database, &export::scratch(&database)].into_iter().try_for_each(|earlier| remove(earlier))?;
+        let unwritable = |error| failure("write", &path, &error);
+        let file = BufWriter::new(File::create(&path).map_err(unwritable)?);
+        let mut spool = Spool { file, hash: Sha256::new(), count: 0 };
+        let (uri, revision, fetched) = match source {
+            Source::Folder(target) => {
+                let mut catalog =
+                    Catalog::for_restore(location::folder(env()).await.map_err(passing)?, env()).await?;
+                catalog.choose_cluster(target)?;
+                let plan = Plan { prefix: prefix.into(), ..catalog.plan(target).await? };
+                let fetched = export::write(&catalog, &plan, env(), None, &database).await?;
+                (catalog.uri(), plan.revision, Some(fetched))
+            }
+            Source::Snapshot => {
+                let fetched = export::fetch_source(&database).await?;
+                (fetched.source.clone(), None, Some(fetched))
+            }
+            Source::PrefixFile(location) => {
+                let mut reader = Reader::open(&location).await?;
+                while let Some(Entry { key, value, lease, .. }) = reader.entry(prefix).await? {
+                    let pair = Pair { key: key.into(), value: value.into(), lease };
+                    spool.add(&pair.encode_to_vec()).map_err(unwritable)?;
+                }
+                (reader.finish().await?.uri, None, None)
+            }
+        };
+        if let Some(mut fetched) = fetched {
+            let (file, prefix) = (database.clone(), prefix.to_owned());
+            let added = spawn_blocking(move || spool.add_database(&file, &prefix)).await;
+            // Damage is the cause of any other failure.
+            fetched.check().await?;
+            spool = added
+                .map_err(io::Error::other)
+                .flatten()
+                .map_err(|error| failure("read", &database, &error))?;
+            let _ = fs::remove_file(&database);
+        }
+        spool.file.flush().map_err(unwritable)?;
+        Ok(Self { uri, revision, count: spool.count, content: format!("{:x}", spool.hash.finalize()), path })
+    }
+
+    pub(super) fn read(&self) -> Result<impl Iterator<Item = Result<Pair, Failure>>, Failure> {
+        let unreadable = |error| failure("read", &self.path, &error);
+        let mut file = BufReader::new(File::open(&self.path).map_err(unreadable)?);
+        let mut next = move || -> io::Result<Pair> {
+            let mut length = [0; 8];
+            file.read_exact(&mut length)?;
+            let mut pair = vec![0; u64::from_be_bytes(length) as usize];
+            file.read_exact(&mut pair)?;
+            Pair::decode(bytes::Bytes::from(pair)).map_err(io::Error::other)
+        };
+        Ok((0..self.count).map(move |_| next().map_err(unreadable)))
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads, from this machine, a store that a cluster's objects name.
+
+use std::fs;
+
+use etcd_operator_api::SnapshotLocation;
+use etcd_operator_backup::Settings;
+use etcd_operator_kubernetes::client::by_name;
+use k8s_openapi::api::core::v1::Secret;
+
+use crate::{
+    args::backup::FolderArgs,
+    connect::{Kubernetes, request},
+    failure::Failure,
+};
+
+/// Adds what a helper Pod would get for this location. The flags replace an address that works only within Kubernetes.
+pub(in crate::commands) async fn settings(
+    kubernetes: &Kubernetes,
+    namespace: &str,
+    location: &SnapshotLocation,
+    FolderArgs { store, store_ca, .. }: &FolderArgs,
+    mut settings: Settings,
+) -> Result<Settings, Failure> {
+    let mut location = location.clone();
+    if let Some(s3) = &mut location.s3 {
+        s3.force_path_style |= store.endpoint.as_ref().is_some_and(|own| !own.contains(".amazonaws.com"));
+        s3.endpoint = store.endpoint.clone().unwrap_or(s3.endpoint.clone());
+        s3.region = store.region.clone().or(s3.region.take());
+    }
+    if let Some(azure) = &mut location.azure {
+        azure.endpoint = store.endpoint.clone().or(azure.endpoint.take());
+    }
+    location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));
+    if let Some((name, credentials)) = location.credentials() {
+        let api = kubernetes.api::<Secret>(namespace);
+        let secret = request(format!("reading the store's Secret {name}"), by_name::get(&api, name))
+            .await
+            .map_err(|failure| {
+                Failure::refused(format!(
+                    "{failure}. With credentials of your own, name the folder instead of the cluster"
+                ))
+            })?;
+        let data = secret.data.unwrap_or_default();
+        for credential in credentials {
+            // An empty value hides the variable of this process, which is meant for other credentials.
+            let value = data.get(credential.key).map(|value| String::from_utf8_lossy(&value.0).into_owned());
+            settings.set(credential.variable, value.unwrap_or_default());
+        }
+    }
+    if let Some(file) = store_ca {
+        settings.set("S3_CA", "");
+        settings.set("STORE_CA", fs::read_to_string(file).map_err(Failure::file(file))?);
+    }
+    Ok(settings)
+}
+
+/// The message for a store that does not answer, or refuses.
+pub(in crate::commands) fn advise(failure: &impl std::fmt::Display, location: &SnapshotLocation) -> String {
+    let identity = match location.credentials() {
+        Some(_) => "",
+        None => {
+            ". The store is used with workload identity, so this command needs credentials in its environment"
+        }
+    };
+    format!(
+        "the store cannot be read from here: {failure}{identity}. If only Pods reach the store, use kubectl port-forward, and give that address with --endpoint"
+    )
+}
+
+/// Adds the private keys in this Secret.
+pub(in crate::commands) async fn add_keys(
+    kubernetes: &Kubernetes,
+    namespace: &str,
+    name: &str,
+    settings: &mut Settings,
+) -> Result<(), Failure> {
+    let api = kubernetes.api::<Secret>(namespace);
+    let secret =
+        request(format!("reading the private keys in Secret {name}"), by_name::get(&api, name)).await?;
+    let keys = Vec::from_iter(secret.data.unwrap_or_default().into_values().map(|value| value.0));
+    settings.set("AGE_IDENTITIES", name);
+    settings.set("AGE_SECRET", name);
+    settings.set("AGE_IDENTITIES_TEXT", &*String::from_utf8_lossy(&keys.join(&b'\n')));
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! Deleted keys come back while etcd serves, and a cluster comes back from its bucket alone.
+
+use std::{cell::RefCell, fs, time::Duration};
+
+use etcd_operator_api::{EtcdCluster, conditions};
+use etcd_operator_testbed::{ObjectStore, eventually};
+use k8s_openapi::{
+    api::core::v1::{ConfigMap, Namespace, Secret},
+    apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
+};
+use kube::{
+    Api, ResourceExt as _,
+    api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, PostParams},
+};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::kube_apiserver;
+use crate::{
+    backup::create,
+    continuous::{KEY, back_up, run, windows},
+    manual::run_script,
+    plugin::plugin,
+    support::{LIMIT, SETTLE, Scene, VERSION, converged::converged, snapshots, tls},
+};
+
+async fn add<K>(api: &Api<K>, object: Value) -> Result<K, String>
+where
+    K: Clone + std::fmt::Debug + serde::Serialize + serde::de::DeserializeOwned,
+{
+    let object = serde_json::from_value(object).unwrap();
+    api.create(&PostParams::default(), &object).await.map_err(|error| error.to_string())
+}
+
+/// The name, UID and content of each object, once there are so many.
+async fn list(api: &Api<DynamicObject>, count: usize) -> Vec<(String, Option<String>, Value)> {
+    let listed = eventually("the objects are listed", SETTLE, async || {
+        let all = api.list(&ListParams::default()).await.map_err(|error| error.to_string())?.items;
+        if all.len() == count { Ok(all) } else { Err(format!("{} objects", all.len())) }
+    });
+    listed.await.unwrap().into_iter().map(|it| (it.name_any(), it.uid(), it.data)).collect()
+}
+
+/// Deletes three of twenty ConfigMaps and a CRD with forty objects, and brings them back with what `history` prints.
+async fn delete_and_undo(scene: &Scene, client: kube::Client, delay: Duration) {
+    let resource = |group, kind| ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind));
+    let [maps, orders] = [resource("", "ConfigMap"), resource("shop.test", "Order")]
+        .map(|resource| Api::<DynamicObject>::namespaced_with(client.clone(), "shop", &resource));
+    let crds = Api::<CustomResourceDefinition>::all(client.clone());
+    add(&Api::<Namespace>::all(client), json!({"metadata": {"name": "shop"}})).await.unwrap();
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let spec = json!({"group": "shop.test", "scope": "Namespaced", "names": {"kind": "Order", "plural": "orders"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]});
+    add(&crds, json!({"metadata": {"name": "orders.shop.test"}, "spec": spec})).await.unwrap();
+    list(&orders, 0).await;
+    for (api, version, kind, count) in
+        [(&maps, "v1", "ConfigMap", 20), (&orders, "shop.test/v1", "Order", 40)]
+    {
+        for n in 0..count {
+            let object = json!({"apiVersion": version, "kind": kind, "metadata": {"name": format!("n{n:02}")}, "data": {"n": n.to_string()}});
+            add(api, object).await.unwrap();
+        }
+    }
+    let before = (list(&maps, 20).await, list(&orders, 40).await);
+
+    sleep(delay).await;
+    for name in ["n03", "n07", "n11"] {
+        maps.delete(name, &DeleteParams::default()).await.unwrap();
+    }
+    crds.delete("orders.shop.test", &DeleteParams::default()).await.unwrap();
+    let shown = eventually("the history has the CRD's deletion", LIMIT, async || {
+        let shown = run(scene, "history db --deletes --identity-secret age").await;
+        if shown.contains("customresourcedefinitions") { Ok(shown) } else { Err(shown) }
+    });
+    let shown = shown.await.unwrap();
+    let commands = Vec::from_iter(shown.lines().filter_map(|line| line.strip_prefix("  undo: ")));
+    assert_eq!(commands.len(), 3, "{shown}");
+    for command in commands {
+        println!("$ {command}\n{}", run_script(scene, &format!("{command} --yes")).await);
+    }
+    assert_eq!((list(&maps, 20).await, list(&orders, 40).await), before);
+    assert_eq!(crds.get("orders.shop.test").await.unwrap().metadata.deletion_timestamp, None);
+}
+
+#[tokio::test]
+async fn config_maps_and_a_crd_come_back_under_a_running_api_server_and_no_other_write_is_lost() {
+    let tls = tls::on();
+    let mut scene = Scene::without_operator("undo").await;
+    let store = snapshots::prepare(&scene).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    back_up(&scene, &store).await;
+    let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
+    kube_apiserver::certify(&folder, &tls.old);
+    fs::write(folder.join("ca.pem"), tls.old.pem()).unwrap();
+    let (_process, api) = kube_apiserver::start(&scene, &folder, "db-client");
+    eventually("a write", LIMIT, async || kube_apiserver::create(&api).await).await.unwrap();
+
+    let seed: u64 = std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    println!("SEED={seed}");
+    let written = RefCell::new(Vec::new());
+    let write = async {
+        loop {
+            let (_, name) = kube_apiserver::create(&api).await.expect("no request fails");
+            written.borrow_mut().push(name);
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = Box::pin(delete_and_undo(&scene, api.clone().into_client(), Duration::from_millis(seed % 10_000))) => {}
+        () = write => {}
+    }
+    let stored =
+        Vec::from_iter(api.list(&ListParams::default()).await.unwrap().iter().map(ConfigMap::name_any));
+    assert_eq!(written.into_inner().into_iter().find(|name| !stored.contains(name)), None, "a write is lost");
+    scene.finish().await;
+}
+
+/// Runs etcdctl as root.
+async fn etcdctl(scene: &Scene, cluster: &str, arguments: &str) -> String {
+    let etcdctl = scene.testbed.etcd_tool("etcdctl", VERSION).unwrap();
+    run_script(scene, &format!("kubectl etcd run {cluster} -- {} {arguments}", etcdctl.display())).await
+}
+
+async fn create_password(scene: &Scene) {
+    let labels = json!({"etcd-operator.cozystack.io/password-for": "db"});
+    let secret =
+        json!({"metadata": {"name": "app", "labels": labels}, "stringData": {"password": "of-the-app"}});
+    create::<Secret>(scene, secret).await;
+}
+
+async fn refusal(scene: &Scene, line: &str) -> String {
+    let (result, _) = plugin(scene, &Vec::from_iter(line.split(' ').map(str::to_owned))).await;
+    assert_eq!(scene.api::<EtcdCluster>().list(&ListParams::default()).await.unwrap().items, []);
+    result.unwrap_err().to_string()
+}
+
+#[tokio::test]
+async fn a_cluster_with_tls_users_and_encryption_is_rebuilt_from_its_bucket_and_cloned() {
+    let mut lost = Scene::without_operator("bucket").await;
+    let store = snapshots::prepare(&lost).await;
+    lost.start(&[snapshots::IMAGE]).await;
+    create_password(&lost).await;
+    let auth = json!({"enabled": true, "users": [{"name": "app", "passwordSecretRef": {"name": "app"}, "roles": ["app"]}],
+        "roles": [{"name": "app", "permissions": [{"prefix": "/app/", "access": "readwrite"}]}]});
+    let spec =
+        json!({"version": VERSION, "replicas": 3, "tls": {"client": {"selfSigned": {}}}, "auth": auth});
+    create::<EtcdCluster>(&lost, json!({"metadata": {"name": "db"}, "spec": spec})).await;
+    run(&lost, "wait db --timeout 8m").await;
+    back_up(&lost, &store).await;
+    etcdctl(&lost, "db", "put /app/order 1").await;
+    etcdctl(&lost, "db", "del /app/order").await;
+    let undone = run(&lost, "restore db --prefix /app/ --at 2 --identity-secret age --yes").await;
+    assert!(undone.contains("1 key returned"), "{undone}");
+    let last: Value = serde_json::from_str(&etcdctl(&lost, "db", "put /app/last 2 -w json").await).unwrap();
+    windows(&lost, &store, &last["header"]["revision"]).await;
+    let original = lost.get("db").await.spec;
+    lost.finish().await;
+
+    let [mut new, mut staging] =
+        [Scene::without_operator("bucket-new").await, Scene::without_operator("bucket-clone").await];
+    for scene in [&mut new, &mut staging] {
+        scene.start(&[snapshots::IMAGE]).await;
+        let keys =
+            json!({"AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET});
+        create::<Secret>(scene, json!({"metadata": {"name": "s3"}, "stringData": keys})).await;
+        create::<Secret>(scene, json!({"metadata": {"name": "age"}, "stringData": {"key.txt": KEY}})).await;
+    }
+    let restore = format!("restore s3://backups/prod --endpoint {} --secret s3 --yes", store.endpoint());
+    assert!(refusal(&new, &format!("{restore} --into db")).await.contains("--identity-secret"));
+    let restore = format!("{restore} --identity-secret age");
+    assert!(refusal(&new, &format!("{restore} --into db")).await.contains("Secret app"));
+    create_password(&new).await;
+    run(&new, &format!("{restore} --into db")).await;
+    let rebuilt = new.get("db").await.spec;
+    assert_eq!((rebuilt.replicas, &rebuilt.tls, &rebuilt.auth), (3, &original.tls, &original.auth));
+
+    let root =
+        json!({"metadata": {"name": "own"}, "stringData": {"username": "root", "password": "of-staging"}});
+    create::<Secret>(&staging, root).await;
+    run(&new, &format!("{restore} --into {}/stage --replicas 1 --root-secret own", staging.namespace.name()))
+        .await;
+    let clone = staging.get("stage").await;
+    assert_eq!(clone.status_or_default().ready_members, 1);
+    assert_eq!(conditions::find(&clone.status_or_default().conditions, conditions::USERS_READY), None);
+    for (scene, name) in [(new, "db"), (staging, "stage")] {
+        assert_eq!(etcdctl(&scene, name, "get --prefix /app/ --print-value-only").await, "2\n1\n");
+        assert!(etcdctl(&scene, name, "user get app").await.contains("app"));
+        scene.finish().await;
+    }
+}

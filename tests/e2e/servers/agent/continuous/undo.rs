@@ -1,0 +1,199 @@
+//! Restores of random prefixes to random points of a random history, beside a writer and with an agent that is killed. Each
+//! result equals that of a simple model.
+//!
+//! `SEED` repeats the choices of a run, though not its timing. `RESTORES` is their number (12).
+
+use std::{collections::BTreeMap, env};
+
+use etcd_client::{DeleteOptions, PutOptions, WatchOptions};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+
+use super::*;
+use crate::agent::{
+    bucket::Store,
+    support::{agent, changed, packed_for},
+};
+
+/// Each key with its value and lease.
+type State = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
+
+const FOLDERS: [&str; 6] = ["/a", "/a/", "/a/b/", "/ab/", "/ü/", "e"];
+const RECORDS: &[u8] = b"etcd-operator.prefix-restore.";
+
+async fn state(client: &Client) -> (i64, State) {
+    let revision = client.kv_client().get("none", None).await.unwrap().header().unwrap().revision();
+    let pairs = read(client, revision).await.unwrap().into_iter().filter(|pair| !pair.0.starts_with(RECORDS));
+    (revision, pairs.map(|(key, value, .., lease)| (key, (value, lease))).collect())
+}
+
+struct Workload {
+    rng: StdRng,
+    client: Client,
+    leases: Vec<i64>,
+}
+
+impl Workload {
+    fn key(&mut self) -> Vec<u8> {
+        let mut key = FOLDERS.choose(&mut self.rng).unwrap().as_bytes().to_vec();
+        key.extend((0..self.rng.random_range(0..3)).map(|_| b"\0\xff/xy".choose(&mut self.rng).unwrap()));
+        key
+    }
+
+    async fn step(&mut self) {
+        let key = self.key();
+        match self.rng.random_range(0..100) {
+            0..4 => self.leases.push(self.client.lease_grant(3_600, None).await.unwrap().id()),
+            4..6 if !self.leases.is_empty() => {
+                drop(self.client.lease_revoke(self.leases.remove(0)).await.unwrap())
+            }
+            6..9 => drop(self.client.delete(key, Some(DeleteOptions::new().with_prefix())).await.unwrap()),
+            9..25 => drop(self.client.delete(key, None).await.unwrap()),
+            _ => {
+                // Few values, so that a key often has the same one at two points.
+                let value = vec![0xfe; self.rng.random_range(0..3) * 700];
+                let lease =
+                    self.leases.choose(&mut self.rng).copied().filter(|_| self.rng.random_ratio(1, 4));
+                let options = PutOptions::new().with_lease(lease.unwrap_or_default());
+                self.client.put(key, value, Some(options)).await.unwrap();
+            }
+        }
+    }
+
+    /// Writes each key at most once, until `restore` ends. Returns the writes that have changed something.
+    async fn write_during<T>(
+        &mut self,
+        restore: &tokio::task::JoinHandle<T>,
+    ) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
+        let mut written = BTreeMap::new();
+        let mut rng = StdRng::seed_from_u64(self.rng.random());
+        let keys = std::collections::BTreeSet::from_iter((0..60).map(|_| self.key()));
+        let mut keys = Vec::from_iter(keys);
+        while !restore.is_finished() && !keys.is_empty() {
+            tokio::time::sleep(Duration::from_millis(rng.random_range(0..30))).await;
+            let key = keys.swap_remove(rng.random_range(0..keys.len()));
+            if rng.random() {
+                self.client.put(key.clone(), "meanwhile", None).await.unwrap();
+                written.insert(key, Some(b"meanwhile".to_vec()));
+            } else if self.client.delete(key.clone(), None).await.unwrap().deleted() > 0 {
+                written.insert(key, None);
+            }
+        }
+        written
+    }
+}
+
+/// What a restore makes of `state`, without any other writer.
+fn model(mut state: State, saved: &State, prefix: &str, replaces: bool, leases: &[i64]) -> State {
+    let is_under = |key: &[u8]| key.starts_with(prefix.as_bytes());
+    state.retain(|key, _| !replaces || !is_under(key) || saved.contains_key(key));
+    for (key, (value, lease)) in saved.iter().filter(|(key, _)| is_under(key)) {
+        if (*lease == 0 || leases.contains(lease)) && (replaces || !state.contains_key(key)) {
+            state.insert(key.clone(), (value.clone(), *lease));
+        }
+    }
+    state
+}
+
+/// Kills the agent after `patience` seconds, and each next one later, until one ends by itself. Returns its artifact.
+fn restore_with_crashes(command: &str, place: &Env, mut patience: f64) -> Value {
+    loop {
+        let scratch = Folder::new();
+        let own = vec![
+            ("UNDER", format!("timeout -s KILL {patience}")),
+            ("SCRATCH_DIR", scratch.0.display().to_string()),
+        ];
+        let output = agent(command, &[place.clone(), own]);
+        if output.status.success() {
+            return serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        }
+        assert!(matches!(output.status.code(), None | Some(137)), "{output:?}");
+        patience *= 1.15;
+    }
+}
+
+/// The number of writes after this revision, as a watcher sees them.
+async fn count_events(client: &mut Client, after: i64) -> usize {
+    let end = client.put("end", "", None).await.unwrap().header().unwrap().revision();
+    let all = WatchOptions::new().with_all_keys().with_start_revision(after + 1);
+    let (mut watch, mut count) = (client.watch("", Some(all)).await.unwrap(), 0);
+    loop {
+        for pair in watch.message().await.unwrap().unwrap().events().iter().filter_map(|event| event.kv()) {
+            if pair.mod_revision() == end {
+                return count;
+            }
+            count += usize::from(!pair.key().starts_with(RECORDS));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_prefix_equals_the_model() {
+    let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let seed = number("SEED").unwrap_or_else(rand::random);
+    println!("SEED={seed}");
+    let store = Store::start(false).await;
+    let place = with(packed_for(store.at("prod"), &["old"]), "AGE_IDENTITIES", &key("old"));
+    let (server, mut recorder) = begin(&place).await;
+    let mut work =
+        Workload { rng: StdRng::seed_from_u64(seed), client: server.raw().await, leases: Vec::new() };
+    // Each with the variable that names it. A restore adds the point that undoes it.
+    let mut points = Vec::new();
+    for round in 0..number("RESTORES").unwrap_or(12) {
+        for _ in 0..2 {
+            for _ in 0..work.rng.random_range(1..100) {
+                work.step().await;
+            }
+            let (revision, saved) = state(&work.client).await;
+            points.push((("RESTORE_TARGET", revision.to_string()), saved));
+        }
+        if round % 6 == 1 {
+            save_base(&server, &place, &format!("plain-{round}"));
+            points.push((("S3_KEY", format!("prod/plain-{round}.db.zst.age")), state(&work.client).await.1));
+        }
+        let (begun, before) = state(&work.client).await;
+        recorder.reaches(begun).await;
+        work.client.compact(begun, None).await.unwrap();
+
+        let (point, saved) =
+            if round % 6 == 1 { points.last() } else { points.choose(&mut work.rng) }.unwrap().clone();
+        let prefix = *[&FOLDERS[..], &["/", "/", "/none"]].concat().choose(&mut work.rng).unwrap();
+        let (replaces, patience) = (work.rng.random_ratio(2, 3), work.rng.random_range(0.05..0.3));
+        println!("{prefix} from {point:?} at revision {begun}, replaces: {replaces}");
+        let request = [
+            (point.0, &*point.1),
+            ("ETCD_ENDPOINTS", &format!("http://{}", server.client)),
+            ("RESTORE_UID", &round.to_string()),
+            ("RESTORE_CREATED", &round.to_string()),
+            ("KEY_PREFIX", prefix),
+            ("EXISTING_KEYS", if replaces { "Replace" } else { "Keep" }),
+            ("KEEP_WRITES_AFTER", &begun.to_string()),
+            ("MAX_DATABASE_BYTES", "2147483648"),
+            ("MAX_REQUEST_BYTES", "1572864"),
+            ("MAX_TXN_OPS", "3"),
+        ];
+        let request = changed(place.clone(), &request);
+        let mut expected = model(before.clone(), &saved, prefix, replaces, &work.leases);
+        let counted = restore_with_crashes("compare-prefix", &request, 120.0)["changes"].clone();
+        let returned = expected.keys().filter(|key| !before.contains_key(*key)).count();
+        let differing = expected.iter().filter(|(key, now)| before.get(*key) != Some(now)).count();
+        let counts = [returned, differing - returned, before.len() + returned - expected.len()];
+        assert_eq!(["returned", "changed", "deleted"].map(|name| counted[name].clone()), counts);
+        assert_eq!(state(&work.client).await.0, begun, "a dry run has written");
+
+        let restore =
+            tokio::task::spawn_blocking(move || restore_with_crashes("restore-prefix", &request, patience));
+        let written = work.write_during(&restore).await;
+        let changes = restore.await.unwrap()["changes"].clone();
+        for (key, value) in &written {
+            expected.remove(key);
+            expected.extend(value.clone().map(|value| (key.clone(), (value, 0))));
+        }
+        let after = state(&work.client).await.1;
+        let wrong = expected.keys().chain(after.keys()).find(|key| expected.get(*key) != after.get(*key));
+        assert_eq!(wrong.map(|key| key.escape_ascii().to_string()), None, "{changes}");
+        let own: u64 =
+            ["returned", "changed", "deleted"].iter().filter_map(|name| changes[name].as_u64()).sum();
+        assert_eq!(count_events(&mut work.client, begun).await, own as usize + written.len(), "{changes}");
+        points.push((("RESTORE_TARGET", begun.to_string()), before));
+    }
+}
