@@ -4,7 +4,7 @@
 # (~/.cache/etcd-operator), named by their versions.
 
 .DEFAULT_GOAL := help
-.PHONY: docs help setup simulate demo demo-draw demo-down check test test-fast test-slow shards test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-reconciles bench-bringup bench-disruption bench-life bench-data bench-fleet bench-plugin
+.PHONY: docs help setup simulate demo demo-draw demo-down check test test-fast test-slow shards test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-reconciles bench-bringup bench-disruption bench-life bench-data bench-fleet bench-plugin bench-undo
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r verb what; do \
@@ -97,6 +97,9 @@ bench-data: ## Benchmark a continuous backup, and snapshots, a restore and a def
 
 bench-plugin: ## Benchmark the commands of the plugin, or of the binary in PLUGIN, beside kubectl (root, 5 min)
 	@hack/bench plugin
+
+bench-undo: ## Benchmark the history of WRITES (1000000) writes, and an undo in a database of GIB (1) GiB (root, 10 min)
+	@hack/bench undo
 
 bench-fleet: ## Benchmark CLUSTERS (1000) mTLS clusters of simulated members. HEAP=1 profiles memory; more in hack/bench (root, 45 min)
 	@CLUSTERS="$(CLUSTERS)" OPERATOR="$(OPERATOR)" hack/bench fleet

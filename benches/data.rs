@@ -93,7 +93,11 @@ pub(crate) async fn bench() -> Result<Table> {
 }
 
 /// Does one step, and says at once what it took: a later one may fail.
-async fn measure<T>(table: &mut Table, what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn measure<T>(
+    table: &mut Table,
+    what: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     say(&format!("{what} …"));
     let (since, mut peaks) = (Instant::now(), BTreeMap::new());
     let mut work = std::pin::pin!(work);
@@ -144,7 +148,7 @@ where
 }
 
 /// Creates a cluster, and waits until it serves. Says each new reason to wait.
-async fn form(clusters: &Clusters, name: &str, spec: &Value) -> Result<()> {
+pub(crate) async fn form(clusters: &Clusters, name: &str, spec: &Value) -> Result<()> {
     create(clusters.api::<EtcdCluster>(), json!({"metadata": {"name": name}, "spec": spec})).await?;
     let mut said = String::new();
     object(clusters.api::<EtcdCluster>(), name, "it serves", LONGEST, |cluster: Option<&EtcdCluster>| {
@@ -171,7 +175,7 @@ async fn freed(stage: &Stage, claim: &str) -> Result<()> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "one address, so that nothing is balanced")]
-async fn connect(clusters: &Clusters, name: &str) -> Result<Client> {
+pub(crate) async fn connect(clusters: &Clusters, name: &str) -> Result<Client> {
     let of = ListParams::default().labels(&format!("{}={name}", labels::CLUSTER));
     let pods = clusters.api::<Pod>().list(&of).await.context("listing Pods")?.items;
     let address = pods.into_iter().find_map(|pod| pod.status?.pod_ip);

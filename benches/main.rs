@@ -10,6 +10,7 @@ mod plugin;
 mod recoveries;
 mod support;
 mod tools;
+mod undo;
 
 use std::process::ExitCode;
 
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
             "life" => life::bench().await,
             "plugin" => plugin::bench().await,
             "tools" => tools::bench().await,
+            "undo" => undo::bench().await,
             other => Err(etcd_operator_testbed::Error::new(format!(
                 "there is no benchmark {other}: run hack/bench"
             ))),

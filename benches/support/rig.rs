@@ -23,7 +23,7 @@ use super::{LIMIT, VERSION, certificates::Ca, process::Process};
 
 /// Bytes of a value. A quarter is random, so it compresses about as well as Kubernetes objects.
 pub const VALUE: usize = 1_700;
-const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/age/old.txt");
+pub const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/age/old.txt");
 
 /// The processes of a run, and their folder.
 pub struct Rig {
@@ -155,16 +155,18 @@ impl Rig {
         let data = self.folder.path().join(name);
         fs::create_dir(&data).context("creating a folder")?;
         let mut agent = self.agent("restore-agent")?;
-        let agent = agent.env("ETCD_DATA_DIR", data).env("RESTORE_TARGET", revision.to_string()).spawn();
-        let (mut agent, mut peak) = (agent.context("starting a restore")?, 0.0);
-        loop {
-            peak = Process::of(agent.id()).and_then(|process| process.memory("VmHWM")).unwrap_or(peak);
-            if let Ok(status) = timeout(Duration::from_millis(20), agent.wait()).await {
-                return status
-                    .is_ok_and(|status| status.success())
-                    .then_some(peak)
-                    .ok_or_else(|| Error::new("the restore failed"));
-            }
+        run_for_peak(agent.env("ETCD_DATA_DIR", data).env("RESTORE_TARGET", revision.to_string())).await
+    }
+}
+
+/// Runs a command, and returns its peak memory.
+pub async fn run_for_peak(command: &mut Command) -> Result<f64> {
+    let (mut child, mut peak) = (command.spawn().context("starting a program")?, 0.0);
+    loop {
+        peak = Process::of(child.id()).and_then(|process| process.memory("VmHWM")).unwrap_or(peak);
+        if let Ok(status) = timeout(Duration::from_millis(20), child.wait()).await {
+            let failed = || Error::new(format!("{:?} failed", command.as_std().get_args()));
+            return status.is_ok_and(|status| status.success()).then_some(peak).ok_or_else(failed);
         }
     }
 }

@@ -136,7 +136,7 @@ tests:
   "rbac::": [member-down]
   rbac::a_missing_right_and_a_webhook_that_is_down_are_named_and_all_else_works: [ObjectRefused]
   "readme::": [member-down]
-  readme::its_commands_undo_a_delete_and_explain_a_bad_edit: [restore-in-place, PodUnschedulable]
+  readme::its_commands_undo_a_delete_and_explain_a_bad_edit: [member-down, PodUnschedulable]
   "recovery::": [recovery]
   recovery::slow::a_request_is_refused_while_it_is_wrong_and_loses_nothing: [RecoveryRefused]
   "regressions::": [member-down]

@@ -180,8 +180,12 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
     for (heading, script) in scripts(split(RESTORE, "Restore into a new cluster").0) {
         let (names, before) = (members(&scene, "db").await, moment().await.to_string());
         let old = scene.get("db").await.status_or_default().cluster_id.clone();
+        let revision =
+            etcd::ask(&scene, "db", &["get", "none"]).await.unwrap()["header"]["revision"].to_string();
         match heading {
-            "Restore in place" => drop(etcd::ask(&scene, "db", &["del", "/blue/kept"]).await.unwrap()),
+            "Undo a wrong delete" | "Restore in place" => {
+                drop(etcd::ask(&scene, "db", &["del", "/blue/kept"]).await.unwrap())
+            }
             "Follow or cancel it" => {
                 let source = json!({"pvc": {"claimName": "missing", "subPath": "db.db"}});
                 let request =
@@ -196,7 +200,14 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
             // The survivor is the youngest follower, so that no two recoveries name the same one.
             _ => lose(&scene, "db", &[names[0].clone(), names[2].clone()]).await,
         }
-        follow(&scene, &script, &[("-11m", &before), ("db-x7k2p", &names[1]), IDENTITY]).await;
+        let values = [
+            ("-11m", &*before),
+            ("db-x7k2p", &names[1]),
+            ("/blue/orders/ --at 8124", &format!("/blue/ --at {revision}")),
+            ("history db", "history db --identity-secret age"),
+            IDENTITY,
+        ];
+        follow(&scene, &script, &values).await;
         if script.contains("recover") {
             gone(&scene, &names[0]).await;
             assert_eq!(recovered(&scene, "db").await.survivor, names[1]);
@@ -206,17 +217,14 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
     scene.finish().await;
 }
 
-/// The files that the page expects on the PVC `snapshots`.
-async fn save_files(scene: &Scene) {
+/// The file that the page expects on the PVC `snapshots`.
+async fn save_file(scene: &Scene) {
     let claim = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "testbed-net",
         "resources": {"requests": {"storage": "1Gi"}}});
     create::<PersistentVolumeClaim>(scene, json!({"metadata": {"name": "snapshots"}, "spec": claim})).await;
-    for (name, prefix, path) in [("db-1", None, Some("prod")), ("blue-1", Some("/blue/"), None)] {
-        let to = json!({"pvc": {"claimName": "snapshots", "subPath": path}});
-        let spec = json!({"clusterRef": {"name": "db"}, "prefix": prefix, "destination": to});
-        create::<EtcdSnapshot>(scene, json!({"metadata": {"name": name}, "spec": spec})).await;
-        complete(scene, name).await;
-    }
+    let spec = json!({"clusterRef": {"name": "db"}, "destination": {"pvc": {"claimName": "snapshots", "subPath": "prod"}}});
+    create::<EtcdSnapshot>(scene, json!({"metadata": {"name": "db-1"}, "spec": spec})).await;
+    complete(scene, "db-1").await;
 }
 
 #[tokio::test]
@@ -236,16 +244,17 @@ async fn restore_of_copies_and_lost_objects() {
     windows(&scene, &store, &put(&scene, "later").await).await;
     for (heading, script) in scripts(split(RESTORE, "Restore into a new cluster").1) {
         let member = scene.members().await[0].name_any();
-        if heading == "The cluster is deleted" {
-            follow(&scene, "kubectl delete etcdcluster db db2 --cascade=foreground", &[]).await;
+        if ["The cluster is deleted", "Kubernetes and its disks are lost"].contains(&heading) {
+            follow(&scene, "kubectl delete etcdcluster --all --cascade=foreground", &[]).await;
             follow(&scene, "kubectl delete pvc -l etcd-operator.cozystack.io/cluster", &[]).await;
         } else if script.contains("kind: EtcdPrefixRestore") {
-            save_files(&scene).await;
+            save_file(&scene).await;
         }
         let values = [
             ("my-backups", ObjectStore::BUCKET),
             ("2026-12-18T09:41:00Z", &recorded),
             ("<name>", &member),
+            ("--secret s3", &format!("--secret s3 --endpoint {}", store.endpoint())),
             IDENTITY,
         ];
         follow(&scene, &format!("{setup}\n{script}"), &values).await;

@@ -1,14 +1,13 @@
 //! The commands of the README's first screen, as written and in their order, on the README's EtcdCluster. `UPDATE_DOCS=1`
-//! records the output of `doctor`.
+//! records their output.
 
-use etcd_operator_api::{EtcdSnapshot, SnapshotPhase};
 use etcd_operator_test_support::ROOT;
 use etcd_operator_testbed::eventually;
-use kube::api::ListParams;
 
+use crate::continuous::run;
 use crate::manual::run_script;
 use crate::support::converged::converged;
-use crate::support::{LIMIT, Scene, etcd, snapshots, tls};
+use crate::support::{LIMIT, Scene, VERSION, etcd, snapshots, tls};
 
 /// A command of the README, and the output that the README shows for it.
 struct Step<'a> {
@@ -16,7 +15,8 @@ struct Step<'a> {
     shown: &'a str,
 }
 
-/// The manifest and the steps above the first section. `make demo` is left out: it applies that manifest, as the test does.
+/// The manifest and the steps above the first section. `make demo` is left out: it applies that manifest, starts a
+/// backup and writes three keys, as the test does.
 fn parse_first_screen(readme: &str) -> (&str, Vec<Step<'_>>) {
     let (screen, _) = readme.split_once("\n## ").unwrap();
     let (mut manifest, mut steps) = (None, Vec::new());
@@ -37,47 +37,23 @@ fn parse_first_screen(readme: &str) -> (&str, Vec<Step<'_>>) {
     (manifest.unwrap(), steps)
 }
 
-/// Asserts that both the README and the real output have these texts. Names and times differ in each run.
-fn assert_shown(scene: &Scene, step: &Step<'_>, output: &str, texts: &[&str]) {
-    let output = output.replace(scene.namespace.name(), "shop");
-    for text in texts {
-        assert!(output.contains(text), "{} does not print {text:?}: {output}", step.command);
-        assert!(step.shown.contains(text), "the README lacks {text:?}");
-    }
-}
-
-/// Deletes a key that all snapshots hold, and runs the restore that must bring it back.
-async fn undo_a_delete(scene: &Scene, step: &Step<'_>) {
-    // `backup now` waits only for its own snapshot, and the schedule takes one too.
-    let stored = eventually("both snapshots are complete", LIMIT, async || {
-        let list = scene.api::<EtcdSnapshot>().list(&ListParams::default()).await;
-        let snapshots = list.map_err(|error| error.to_string())?.items;
-        let phases = Vec::from_iter(snapshots.into_iter().map(|snapshot| snapshot.status?.phase));
-        if phases == [Some(SnapshotPhase::Complete); 2] { Ok(()) } else { Err(format!("{phases:?}")) }
+/// Runs a command until it prints these texts, which the README must show too. Names and times differ in each run.
+async fn follow(scene: &Scene, step: &Step<'_>, texts: &[&str]) -> String {
+    let etcdctl = scene.testbed.etcd_tool("etcdctl", VERSION).unwrap();
+    // 2 is the exit code for a warning.
+    let script =
+        format!("PATH={}:$PATH; {} || [ $? = 2 ]", etcdctl.parent().unwrap().display(), step.command);
+    let has_all = |output: &str| texts.iter().all(|text| output.contains(text));
+    assert!(has_all(step.shown), "the README lacks one of {texts:?}");
+    let printed = eventually(step.command, LIMIT, async || {
+        let output = run_script(scene, &script).await.replace(scene.namespace.name(), "shop");
+        assert!(
+            has_all(&output) || !step.command.contains("--prefix"),
+            "a change must work at once: {output}"
+        );
+        if has_all(&output) { Ok(output) } else { Err(output) }
     });
-    stored.await.unwrap();
-    etcd::ask(scene, "example", &["del", "order"]).await.unwrap();
-    etcd::ask(scene, "example", &["put", "later", "1"]).await.unwrap();
-
-    let output = run_script(scene, step.command).await;
-    let texts = ["Restore shop/example in place", "every write after that", "The data from before is in"];
-    assert_shown(scene, step, &output, &texts);
-    converged(scene, "example", 3, LIMIT).await;
-    let keys = etcd::ask(scene, "example", &["get", "--prefix", ""]).await.unwrap();
-    assert_eq!(keys["count"], 1, "the later write is discarded: {keys}");
-    assert_eq!(etcd::ask(scene, "example", &["get", "order"]).await.unwrap()["count"], 1);
-}
-
-/// Runs `doctor` until the bad edit has reached a member. Returns what it prints then.
-async fn explain_the_edit(scene: &Scene, step: &Step<'_>) -> String {
-    let explained = eventually("the doctor names the cause", LIMIT, async || {
-        // 2 is the exit code for a warning.
-        let output = run_script(scene, &format!("{} || [ $? = 2 ]", step.command)).await;
-        if output.contains("(PodUnschedulable)") { Ok(output) } else { Err(output) }
-    });
-    let output = explained.await.unwrap();
-    assert_shown(scene, step, &output, &["No node fits", "Insufficient cpu"]);
-    output.replace(scene.namespace.name(), "shop")
+    printed.await.unwrap()
 }
 
 #[tokio::test]
@@ -86,28 +62,34 @@ async fn its_commands_undo_a_delete_and_explain_a_bad_edit() {
     let readme = std::fs::read_to_string(&path).unwrap();
     let (manifest, steps) = parse_first_screen(&readme);
     let mut scene = Scene::without_operator("readme").await;
-    scene.load_operator_image().await;
+    let store = snapshots::prepare(&scene).await;
     scene.start(&[snapshots::IMAGE]).await;
     run_script(&scene, &format!("kubectl apply -f - <<'END'\n{manifest}END")).await;
     tls::from_secret(&scene, "example", "example-client-app", "").await;
     converged(&scene, "example", 3, LIMIT).await;
-    etcd::ask(&scene, "example", &["put", "order", "1"]).await.unwrap();
+    let flags = format!("--endpoint {} --secret s3 --keep-days 7 --continuous", store.endpoint());
+    run(&scene, &format!("backup schedule example --to s3://backups/example {flags}")).await;
+    for key in ["/orders/1", "/orders/2", "/orders/3"] {
+        etcd::ask(&scene, "example", &["put", key, "paid"]).await.unwrap();
+    }
 
-    let mut checked = Vec::new();
+    let mut recorded = readme.clone();
     for step in &steps {
-        if step.command.starts_with("kubectl etcd restore ") {
-            undo_a_delete(&scene, step).await;
-            checked.push("restore");
-        } else if step.command.starts_with("kubectl etcd doctor ") {
-            let output = explain_the_edit(&scene, step).await;
-            if std::env::var_os("UPDATE_DOCS").is_some() {
-                std::fs::write(&path, readme.replace(step.shown, &output)).unwrap();
-            }
-            checked.push("doctor");
-        } else {
-            run_script(&scene, step.command).await;
+        let texts: &[&str] = match step.command.split(' ').nth(2).unwrap_or_default() {
+            "history" => &["3 deleted", "restore example --prefix /orders/ --at 4 --only-missing"],
+            "restore" => &["3 keys returned", "To undo this"],
+            "doctor" => &["No node fits", "Insufficient cpu"],
+            _ => &[step.shown],
+        };
+        let output = follow(&scene, step, texts).await;
+        if !step.shown.is_empty() {
+            let block = |output: &str| format!("{}\n{output}", step.command);
+            recorded = recorded.replace(&block(step.shown), &block(&output));
         }
     }
-    assert_eq!(checked, ["restore", "doctor"]);
+    assert_eq!(etcd::ask(&scene, "example", &["get", "--prefix", "/orders/"]).await.unwrap()["count"], 3);
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, recorded).unwrap();
+    }
     scene.finish().await;
 }
