@@ -43,7 +43,7 @@ impl<'a> Input<'a> {
             return None;
         }
         let mut members: Vec<&MemberFacts> = s.members.iter().filter(|m| must_run(s, m)).collect();
-        members.sort_by_key(|m| place(s, m));
+        members.sort_by_key(|m| place(s, &wanted, m));
         let entries: Vec<Entry<'a>> = members.into_iter().map(|m| entry(s, &wanted, m)).collect();
         Some(Self { s, phase: phase(s, &entries), entries })
     }
@@ -70,10 +70,13 @@ impl<'a> Input<'a> {
 
 /// The order of the members. Those that are down go first. After a failure they take turns, so the one that has had its revision for
 /// longest is next. The leader goes last, because each restart of a leader costs an election.
-fn place(s: &ClusterSituation, m: &MemberFacts) -> impl Ord + use<> {
+///
+/// If only the version was edited again, the member that was trying the new Pod settings goes on, so that no second one gets them.
+fn place(s: &ClusterSituation, wanted: &Blueprint, m: &MemberFacts) -> impl Ord + use<> {
+    let is_trying = m.member.blueprint.pod == wanted.pod && revision(s, wanted, m) == Revision::Abandoned;
     let has_failed = s.cluster.recorded.last_good.as_ref().is_some_and(|good| good.retry.is_some());
     let turn = m.no_progress_since.map(|since| (m.starts.revised.filter(|_| has_failed), since));
-    (turn.is_none(), turn, s.is_leader(m), m.member.created)
+    (turn.is_none(), !(is_trying && turn.is_some()), turn, s.is_leader(m), m.member.created)
 }
 
 fn service(s: &ClusterSituation) -> Service {
