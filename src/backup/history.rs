@@ -23,7 +23,7 @@ use crate::{
     failure::Failure,
     keys::Identities,
     location::{self, Folder, PARALLEL},
-    object::{Pair, is_terminating},
+    object::{Pair, RECORDS, is_terminating},
     segment::{Change, Header, Segment},
     settings::Settings,
 };
@@ -332,7 +332,8 @@ impl Reader<'_> {
             }
         }
         for Change { event, pair, .. } in changes {
-            if !pair.key.starts_with(&self.query.prefix) {
+            let is_hidden = self.query.prefix.is_empty() && pair.key.starts_with(RECORDS.as_bytes());
+            if is_hidden || !pair.key.starts_with(&self.query.prefix) {
                 continue;
             }
             let (revision, key) = (pair.mod_revision, pair.key);

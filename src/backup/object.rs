@@ -4,6 +4,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde_json::Value;
 
+/// How the key begins that records the progress of a prefix restore, before the UID. It has no slash, so no prefix file has it. A merge
+/// passes over it.
+pub(crate) const RECORDS: &str = "etcd-operator.prefix-restore.";
+
 /// `mvccpb.KeyValue`, as far as a restore of the key needs it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Pair {

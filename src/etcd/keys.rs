@@ -266,8 +266,7 @@ impl Keys {
     pub async fn leases(&self) -> Result<HashSet<i64>, EtcdFailure> {
         // A member lists its own leases, so it first has to catch up with the leader.
         self.revision().await?;
-        let call = |rpc: Rpc| async move { rpc.client().await?.leases().await };
-        Ok(self.connection.call(call).await?.leases().iter().map(|lease| lease.id()).collect())
+        Ok(self.connection.call(Rpc::leases).await?.into_iter().collect())
     }
 
     /// Applies all of `swaps` or none.

@@ -145,6 +145,25 @@ impl Rpc {
         self.service.oneshot(request).await.map_err(Status::from_error)
     }
 
+    /// The IDs of all leases. etcd-client reads at most 4 MiB of them, which are 350,000.
+    pub(crate) async fn leases(self) -> Result<Vec<i64>, etcd_client::Error> {
+        #[derive(prost::Message)]
+        struct LeaseLeasesResponse {
+            #[prost(message, repeated, tag = "2")]
+            leases: Vec<LeaseStatus>,
+        }
+        #[derive(prost::Message)]
+        struct LeaseStatus {
+            #[prost(int64, tag = "1")]
+            id: i64,
+        }
+        let mut grpc = self.grpc().await?.max_decoding_message_size(usize::MAX);
+        let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Lease/LeaseLeases");
+        let response: LeaseLeasesResponse =
+            grpc.unary(tonic::Request::new(()), path, tonic_prost::ProstCodec::default()).await?.into_inner();
+        Ok(response.leases.into_iter().map(|lease| lease.id).collect())
+    }
+
     pub(crate) async fn list(self) -> Result<(Responder, MemberList), etcd_client::Error> {
         let mut grpc = self.grpc().await?.max_decoding_message_size(MAX_LIST_BYTES);
         let response: MemberListResponse = grpc

@@ -1,6 +1,6 @@
 //! Sums up writes by time and prefix.
 //!
-//! Writes are collected for about a minute. The puts in one folder of keys are one group, and so is each burst of deletions there.
+//! Writes are collected for about a minute. Each burst of deletions in one folder of keys is one group, and so are the puts between.
 //! A folder with many groups below it becomes one.
 
 use std::{
@@ -36,8 +36,9 @@ pub struct Group {
     pub from: Point,
     /// The last of them.
     pub to: Point,
-    before: Point,
-    /// The revision of the last put of one of the deleted keys.
+    /// The last point before any of them began.
+    pub before: Point,
+    /// No deleted key was put after this revision.
     last_put: i64,
     /// The number of groups that it was made from.
     parts: usize,
@@ -90,6 +91,8 @@ pub struct Groups {
     /// The revision of each key's last put, by a hash of the key.
     puts: HashMap<u64, i64>,
     hasher: RandomState,
+    /// Puts up to this revision may be missing there.
+    forgotten: Option<i64>,
     began: Option<Time>,
     last_deletion: Time,
 }
@@ -99,20 +102,31 @@ impl Groups {
     pub fn add(&mut self, write: &Write) -> Vec<Group> {
         let age = write.time.since(self.began.unwrap_or(write.time));
         let is_over = age >= 2 * WINDOW || (age >= WINDOW && write.time.since(self.last_deletion) > PAUSE);
-        let mut is_full = self.puts.len() >= MOST_KEYS;
+        let mut is_full = false;
         if self.all.len() >= MOST_GROUPS {
             self.merge();
-            is_full |= self.all.len() >= MOST_GROUPS / 2;
+            is_full = self.all.len() >= MOST_GROUPS / 2;
         }
-        let ended = if is_over || is_full { self.finish() } else { Vec::new() };
+        let ended = if is_over || is_full { self.end_window() } else { Vec::new() };
+        if self.puts.len() >= MOST_KEYS {
+            self.puts.clear();
+            self.forgotten = Some(write.revision);
+        }
+        let forgotten = *self.forgotten.get_or_insert(write.revision - 1);
         self.began.get_or_insert(write.time);
         let (mut group, id) = (Group::of(write), self.hasher.hash_one(&write.key));
         if group.deleted {
-            (group.last_put, self.last_deletion) = (self.puts.remove(&id).unwrap_or_default(), write.time);
+            group.last_put = self.puts.remove(&id).unwrap_or(forgotten.min(write.before.revision));
+            self.last_deletion = write.time;
         } else if !write.is_terminating {
             self.puts.insert(id, write.revision);
         }
-        let (open, folder) = (&mut self.open[usize::from(group.deleted)], folder(&write.key));
+        let folder = folder(&write.key);
+        if group.deleted {
+            // Later puts must not seem to come before it.
+            self.open[0].remove(folder);
+        }
+        let open = &mut self.open[usize::from(group.deleted)];
         match open.get(folder).and_then(|n| self.all.get_mut(*n)).filter(|last| last.continues_with(&group)) {
             Some(last) => last.add(&group),
             None => {
@@ -123,10 +137,16 @@ impl Groups {
         ended
     }
 
-    /// Ends the window, and returns its groups in the order of their first writes.
+    /// Returns the last groups. The next write may be of another history.
     pub fn finish(&mut self) -> Vec<Group> {
+        std::mem::take(self).end_window()
+    }
+
+    /// Returns the window's groups in the order of their first writes.
+    fn end_window(&mut self) -> Vec<Group> {
         self.merge();
-        let mut all = std::mem::take(self).all;
+        self.began = None;
+        let mut all = std::mem::take(&mut self.all);
         all.sort_by_key(|group| group.from);
         all
     }
@@ -197,7 +217,7 @@ mod tests {
     fn a_burst_of_deletions_is_one_group_beside_other_writes_and_across_the_end_of_a_minute() {
         let lines =
             ["0 put /a/1", "0 put /a/2", "59 delete /a/1", "60 put /a/3", "61 delete /a/2", "70 delete /a/3"];
-        assert_eq!(sum_up(lines), ["3 put /a/", "2 deleted /a/ at 2", "1 deleted /a/3 at 5"]);
+        assert_eq!(sum_up(lines), ["2 put /a/", "2 deleted /a/ at 2", "1 put /a/3", "1 deleted /a/3 at 5"]);
     }
 
     #[test]
@@ -214,6 +234,8 @@ mod tests {
         let groups =
             ["1 deleted /a/1 at 0", "1 put /a/2", "1 deleted /a/2 at 2", "2 put /b/", "2 deleted /b/ at 3"];
         assert_eq!(sum_up(lines), groups);
+        let late = ["0 put /a/1", "0 mark /a/1", "0 put /a/2", "70 delete /a/1", "70 delete /a/2"];
+        assert_eq!(sum_up(late), ["3 put /a/", "1 deleted /a/1 at 1", "1 deleted /a/2 at 4"]);
         let churn = (0..100).map(|n| if n % 2 == 0 { "0 put /lock" } else { "0 delete /lock" });
         assert_eq!(sum_up(churn), ["50 put /lock", "50 deleted /lock"]);
     }

@@ -13,14 +13,14 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 
-use super::{file::Reader, record::RECORDS};
+use super::file::Reader;
 use crate::{
     bolt,
     catalog::{Catalog, plan::Plan},
     export,
     failure::{Failure, failure, passing},
     location::{self, Location},
-    object::Pair,
+    object::{Pair, RECORDS},
     rebuild::{POSITION, survivors::Survivors},
     restore::remove,
     settings::env,

@@ -24,12 +24,12 @@ use sha2::{Digest as _, Sha256};
 use super::{
     etcd_failure,
     extract::{Extract, Source},
-    record::{Changes, Progress, RECORDS, Record, Stage},
+    record::{Changes, Progress, Record, Stage},
     request::{ExistingKeys, Request, connect},
 };
 use crate::{
     failure::{Failure, failure},
-    object::{Pair, is_terminating},
+    object::{Pair, RECORDS, is_terminating},
     settings::{optional, required},
 };
 

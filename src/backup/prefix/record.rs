@@ -10,10 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::etcd_failure;
-use crate::failure::Failure;
-
-/// The start of the key, before the UID. It has no slash, so no prefix file has it. A merge passes over it.
-pub(super) const RECORDS: &str = "etcd-operator.prefix-restore.";
+use crate::{failure::Failure, object::RECORDS};
 
 /// `KeyChanges` in src/api/snapshot.rs.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

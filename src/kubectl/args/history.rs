@@ -12,7 +12,7 @@ use super::{
 /// The arguments of `history`.
 #[derive(Args, Debug)]
 pub struct HistoryArgs {
-    /// Name of the EtcdCluster, or s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or a local directory
+    /// Name of the EtcdCluster, or s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or a directory such as ./prod
     #[arg(value_name = "CLUSTER|FOLDER")]
     pub folder: Option<String>,
     /// Only the keys that begin with this. Each write is listed if it is one key, or if there are at most 50

@@ -39,7 +39,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let query = parse_query(args, Timestamp::now())?;
     let (settings, location, flags) = match args.folder.as_deref() {
-        Some(name) if args.options.of.is_some() || folder::is_folder(name) => {
+        Some(name) if args.options.of.is_some() || !folder::may_be_cluster(name) => {
             if args.schedule.is_some() || args.identity_secret.is_some() {
                 return Err(Failure::refused(
                     "--schedule and --identity-secret need the name of a cluster. For a folder, give the key with --identity",

@@ -46,7 +46,7 @@ async fn follow(scene: &Scene, step: &Step<'_>, texts: &[&str]) -> String {
     let has_all = |output: &str| texts.iter().all(|text| output.contains(text));
     assert!(has_all(step.shown), "the README lacks one of {texts:?}");
     let printed = eventually(step.command, LIMIT, async || {
-        let output = run_script(scene, &script).await.replace(scene.namespace.name(), "shop");
+        let output = run_script(scene, &script).await.replace(scene.namespace.name(), "default");
         assert!(
             has_all(&output) || !step.command.contains("--prefix"),
             "a change must work at once: {output}"

@@ -16,10 +16,14 @@ use crate::{
 
 /// Whether the argument names a folder. A directory that exists wins over a cluster of its name.
 pub(in crate::commands) fn is_folder(text: &str) -> bool {
+    Path::new(text).is_dir() || !may_be_cluster(text)
+}
+
+pub(in crate::commands) fn may_be_cluster(text: &str) -> bool {
     let is_name =
         |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
     let name = text.split_once('/').filter(|(kind, _)| is_cluster_kind(kind)).map_or(text, |(_, name)| name);
-    Path::new(text).is_dir() || !name.splitn(2, '/').all(is_name)
+    name.splitn(2, '/').all(is_name)
 }
 
 pub(in crate::commands) fn has_options(FolderArgs { of, store, store_ca }: &FolderArgs) -> bool {

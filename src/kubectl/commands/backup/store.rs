@@ -33,13 +33,17 @@ pub(in crate::commands) async fn settings(
     location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));
     if let Some((name, credentials)) = location.credentials() {
         let api = kubernetes.api::<Secret>(namespace);
-        let secret = request(format!("reading the store's Secret {name}"), by_name::get(&api, name))
-            .await
-            .map_err(|failure| {
-                Failure::refused(format!(
-                    "{failure}. With credentials of your own, name the folder instead of the cluster"
-                ))
-            })?;
+        let advise = |failure| {
+            Failure::refused(format!(
+                "{failure}. With credentials of your own, name the folder instead of the cluster"
+            ))
+        };
+        let secret = request(format!("reading the store's Secret {name}"), by_name::find(&api, name)).await;
+        let secret = secret.map_err(advise)?.ok_or_else(|| {
+            Failure::refused(format!(
+                "namespace {namespace} has no Secret {name} with the store's credentials"
+            ))
+        })?;
         let data = secret.data.unwrap_or_default();
         for credential in credentials {
             // An empty value hides the variable of this process, which is meant for other credentials.

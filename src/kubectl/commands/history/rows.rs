@@ -126,7 +126,7 @@ impl<'a, 'b> Rows<'a, 'b> {
         }
         let each = || {
             let (cluster, prefix) = (self.command("history"), quote(&text_prefix(&group.prefix)));
-            let period = format!("--since {} --until {}", from.revision, to.revision);
+            let period = format!("--since {} --until {}", group.before.revision + 1, to.revision);
             format!("each: {cluster} {period} --deletes --each{} -- {prefix}", self.flags)
         };
         let below = undo.map(|undo| format!("undo: {undo}")).or(deleted.then(each));

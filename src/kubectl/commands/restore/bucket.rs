@@ -31,6 +31,14 @@ pub(super) async fn read(
         Target::Time(time) => Target::Time(Time(time.0 / 1_000 * 1_000)),
         target => target,
     };
+    let file = url
+        .rsplit_once('/')
+        .filter(|(_, file)| [".db", ".zst", ".age"].iter().any(|end| file.ends_with(end)));
+    if let Some((folder, file)) = file {
+        return Err(Failure::refused(format!(
+            "{url} is a file. Name its folder {folder}, and add --snapshot {file}"
+        )));
+    }
     let mut location = folder::source(url, &args.options.store, args.secret.as_deref())?;
     if location.pvc.is_some() || args.schedule.is_some() {
         return Err(Failure::refused("a PVC and --schedule need the name of the cluster, not a folder"));
@@ -63,7 +71,7 @@ pub(super) async fn read(
         .push(as_object(&chosen.newest, catalog.read_spec(&chosen.newest, &settings).await.unwrap_or(None))?);
     let backups = Backups { schedules: Vec::new(), snapshots };
     let original = original::find(None, &backups.stored(), Some(&chosen.snapshot.file));
-    let moment = describe(&chosen, from_timestamp(now));
+    let moment = describe(&chosen, target, from_timestamp(now));
     let mut source = RestoreSource { location, allow_plaintext: args.plaintext, ..RestoreSource::default() };
     if chosen.has_segments {
         source.target = Some(RestoreTarget {
@@ -101,14 +109,15 @@ fn find_named(catalog: &Catalog, name: &str) -> Result<Choice, Failure> {
     Ok(Choice { snapshot: found.clone(), newest: newest.clone(), has_segments: false, revision, time })
 }
 
-fn describe(chosen: &Choice, now: Time) -> String {
+fn describe(chosen: &Choice, target: Target, now: Time) -> String {
     let time = chosen.time.map(|time| format!("{} ({})", show_time(time), ago(time, now)));
     let point = Vec::from_iter(
         time.into_iter().chain(chosen.revision.map(|revision| format!("revision {revision}"))),
     );
     let of = chosen.snapshot.cluster.as_ref().map(|cluster| format!(" of {cluster}")).unwrap_or_default();
     let writes = if chosen.has_segments { " and the writes after it" } else { "" };
-    format!("{}{of}, from {}{writes}", point.join(", "), chosen.snapshot.file)
+    let later = if chosen.has_segments && target == Target::Latest { " or later" } else { "" };
+    format!("{}{later}{of}, from {}{writes}", point.join(", "), chosen.snapshot.file)
 }
 
 /// The EtcdSnapshot that has stored this file, as far as the choice of a spec needs it.

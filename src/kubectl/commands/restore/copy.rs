@@ -23,7 +23,7 @@ pub(super) fn cluster(new: &str, of: &str, original: Original, source: RestoreSo
     }
     let mut cluster = EtcdCluster::new(name, spec);
     cluster.metadata.namespace = Some(namespace.to_owned());
-    let lacks = "the new cluster lacks every write after that, and has no schedule unless one names it. No existing data changes";
+    let lacks = "the new cluster lacks every write after that. It gets no backup schedule of its own. No existing data changes";
     (cluster, vec![("lost", lacks.to_owned()), ("spec", how)])
 }
 

@@ -99,9 +99,10 @@ fn minimal(stored: &[Stored<'_>], chosen: Option<&Stored<'_>>) -> Original {
     } else {
         ". A backup with auth needs spec.auth"
     };
+    let version = if spec.version.is_empty() { "an unknown version" } else { &spec.version };
     let how = format!(
-        "not recorded, so: {} members of {} with {} each{auth}. For another spec, edit and apply the output of --dry-run",
-        spec.replicas, spec.version, spec.storage.size.0
+        "not recorded, so: {} members of {version} with {} each{auth}. For another spec, edit and apply the output of --dry-run",
+        spec.replicas, spec.storage.size.0
     );
     Original { spec, how, is_known: false }
 }

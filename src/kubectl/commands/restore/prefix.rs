@@ -49,7 +49,7 @@ impl Restore<'_> {
         let Self { kubernetes, cluster, prefix, args } = *self;
         if source.target.as_ref().is_some_and(|target| target.latest) && backups.is_recording() {
             return Err(Failure::refused(format!(
-                "the newest backup is the present, so name an earlier point with --at. To find it, run kubectl etcd history {} --deletes",
+                "--prefix needs an earlier point in --at. To find it, run kubectl etcd history {} --deletes",
                 cluster.name_any()
             )));
         }
@@ -67,17 +67,21 @@ impl Restore<'_> {
         let counted = if args.yes && !args.dry_run { None } else { Some(self.preview(&spec, screen).await?) };
         let saves = !backups.is_recording() && !args.skip_snapshot;
         let title = format!("Restore the keys that begin with {prefix} in {}", qualified_name(cluster));
-        let plan = lay_out(&title, &describe(moment, counted.as_ref(), saves && !args.dry_run), screen);
+        counted.iter().try_for_each(|counted| self.check_prefix(counted))?;
+        let plan = describe(moment, counted.as_ref(), args.only_missing, saves && !args.dry_run);
+        let plan = lay_out(&title, &plan, screen);
         if args.dry_run {
             return print_manifest(&plan, &self.object(spec, "restore"), args, outcome, screen);
         }
-        if let Some(counted) = counted.filter(|it| it.returned + it.changed + it.deleted == 0) {
+        if let Some(counted) = counted.filter(writes_nothing) {
             outcome["changes"] = json!(counted);
             return screen.write(plan + "There is nothing to restore\n");
         }
         ask(kubernetes, &plan, args, screen)?;
-        spec.keep_writes_after = counted.map(|counted| counted.revision_before);
         let saved = if saves { Some(self.save(folder, screen).await?) } else { None };
+        // A write after the snapshot is in no backup, so nothing could bring it back.
+        let (saved, saved_revision) = saved.unzip();
+        spec.keep_writes_after = counted.map(|counted| counted.revision_before).or(saved_revision);
         let name = self.create(spec, "restore").await?;
         outcome["prefixRestore"] = json!(name);
         let fate = format!(
@@ -87,6 +91,7 @@ impl Restore<'_> {
             return Ok(());
         };
         outcome["changes"] = json!(done);
+        self.check_prefix(&done)?;
         let counts = format!(
             "{} returned, {} changed, {} deleted, {} stayed",
             keys(done.returned),
@@ -97,12 +102,26 @@ impl Restore<'_> {
         screen.say(format!("{}: {counts}", qualified_name(cluster)))?;
         remark(&done).iter().try_for_each(|(_, text)| screen.say(text))?;
         let point = match saved {
+            _ if writes_nothing(&done) => return Ok(()),
             Some(snapshot) => format!("--snapshot {snapshot}"),
             None if backups.is_recording() => format!("--at {}", done.revision_before),
             None => return Ok(()),
         };
         outcome["undo"] = json!(self.undo(&point));
-        screen.println(format!("To undo this, run {}", self.undo(&point)))
+        screen.println(format!(
+            "To undo this, and every later write under the prefix, run\n  {}",
+            self.undo(&point)
+        ))
+    }
+
+    fn check_prefix(&self, it: &KeyChanges) -> Result<(), Failure> {
+        if writes_nothing(it) && it.unchanged + it.written_meanwhile + it.lease_ended == 0 {
+            return Err(Failure::refused(format!(
+                "no key begins with {}, now or at that point. Check both",
+                self.prefix
+            )));
+        }
+        Ok(())
     }
 
     fn api(&self) -> Api<EtcdPrefixRestore> {
@@ -177,19 +196,26 @@ impl Restore<'_> {
         Ok(counted.into_inner())
     }
 
-    /// Takes the snapshot that can undo the restore, and returns its name.
-    async fn save(&self, folder: SnapshotLocation, screen: &mut Screen<'_>) -> Result<String, Failure> {
+    /// Takes the snapshot that can undo the restore, and returns its name and revision.
+    async fn save(
+        &self,
+        folder: SnapshotLocation,
+        screen: &mut Screen<'_>,
+    ) -> Result<(String, i64), Failure> {
         let name = self.name("before-restore");
         let timeout = Some(self.args.wait.limit.timeout).filter(|it| !it.is_zero()).unwrap_or(PREVIEW);
         now::create(self.kubernetes, self.cluster, &name, folder).await?;
-        now::await_stored(self.kubernetes, self.cluster, &name, timeout, screen).await.map_err(
-            |failure| {
-                Failure::refused(format!(
-                    "{failure}. No key was restored. To restore without a way back, add --skip-snapshot"
-                ))
-            },
-        )?;
-        Ok(name)
+        let revision = match now::await_stored(self.kubernetes, self.cluster, &name, timeout, screen).await {
+            Ok(artifact) => artifact
+                .and_then(|it| it.revision)
+                .ok_or_else(|| format!("EtcdSnapshot {name} has no revision")),
+            Err(failure) => Err(failure.to_string()),
+        };
+        revision.map(|revision| (name, revision)).map_err(|why| {
+            Failure::refused(format!(
+                "{why}. No key was restored. To restore without a way back, add --skip-snapshot"
+            ))
+        })
     }
 
     /// The prefix is added after the flags, because it may have the word kubectl.
@@ -202,20 +228,30 @@ impl Restore<'_> {
     }
 }
 
+fn writes_nothing(changes: &KeyChanges) -> bool {
+    changes.returned + changes.changed + changes.deleted == 0
+}
+
 fn keys(count: i64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-fn describe(moment: String, counted: Option<&KeyChanges>, saves: bool) -> Plan {
+fn describe(moment: String, counted: Option<&KeyChanges>, only_missing: bool, saves: bool) -> Plan {
     let mut plan = vec![("to", moment)];
     if let Some(it) = counted {
         let counts = format!(
-            "{} return, {} change, {} go, {} stay",
+            "{} return, {} change, {} are deleted, {} stay",
             it.returned, it.changed, it.deleted, it.unchanged
         );
         plan.extend([("keys", counts)].into_iter().chain(remark(it)));
     }
-    plan.push(("outage", "none. A key that a client writes meanwhile is left alone".to_owned()));
+    if !only_missing {
+        plan.push((
+            "lost",
+            "every write under the prefix from then until now. --only-missing keeps them".to_owned(),
+        ));
+    }
+    plan.push(("outage", "none. A key that a client writes from now on is left alone".to_owned()));
     plan.extend(
         saves
             .then(|| ("first", "the current data is saved as an EtcdSnapshot, in the same store".to_owned())),
@@ -230,7 +266,7 @@ fn remark(changes: &KeyChanges) -> Plan {
         (changes.lease_ended, "left out, because the lease has ended"),
         (
             changes.terminating,
-            "marked for deletion at that point, so Kubernetes would delete it again. Choose an earlier point",
+            "marked for deletion at that point, so Kubernetes would delete it again. Choose a point before the first write that kubectl etcd history shows as terminating",
         ),
     ];
     let due = remarks.into_iter().filter(|(count, _)| *count > 0);

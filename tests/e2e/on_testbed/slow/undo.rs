@@ -1,6 +1,10 @@
 //! Deleted keys come back while etcd serves, and a cluster comes back from its bucket alone.
 
-use std::{cell::RefCell, fs, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    fs,
+    time::Duration,
+};
 
 use etcd_operator_api::{EtcdCluster, conditions};
 use etcd_operator_testbed::{ObjectStore, eventually};
@@ -17,11 +21,11 @@ use tokio::time::sleep;
 
 use super::kube_apiserver;
 use crate::{
-    backup::create,
-    continuous::{KEY, back_up, run, windows},
+    backup::{complete, create},
+    continuous::{KEY, back_up, put, run, windows},
     manual::run_script,
     plugin::plugin,
-    support::{LIMIT, SETTLE, Scene, VERSION, converged::converged, snapshots, tls},
+    support::{LIMIT, SETTLE, Scene, VERSION, converged::converged, etcd, snapshots, tls},
 };
 
 async fn add<K>(api: &Api<K>, object: Value) -> Result<K, String>
@@ -115,6 +119,39 @@ async fn config_maps_and_a_crd_come_back_under_a_running_api_server_and_no_other
     let stored =
         Vec::from_iter(api.list(&ListParams::default()).await.unwrap().iter().map(ConfigMap::name_any));
     assert_eq!(written.into_inner().into_iter().find(|name| !stored.contains(name)), None, "a write is lost");
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_restore_from_a_plain_snapshot_loses_no_write_that_its_undo_cannot_bring_back() {
+    let mut scene = Scene::without_operator("undo-plain").await;
+    let store = snapshots::prepare(&scene).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    put(&scene, "/p/old").await;
+    snapshots::snapshot(&scene, &store, "db", "old").await;
+    complete(&scene, "old").await;
+    etcd::ask(&scene, "db", &["del", "/p/old"]).await.unwrap();
+
+    let written = Cell::new(0);
+    let (is_restored, count) = (Cell::new(false), async || {
+        etcd::ask(&scene, "db", &["get", "--prefix", "/p/"]).await.unwrap()["count"].clone()
+    });
+    let write = async {
+        while !is_restored.get() {
+            put(&scene, &format!("/p/{}", written.replace(written.get() + 1))).await;
+        }
+    };
+    let restore = async {
+        let said = run(&scene, "restore db --prefix /p/ --yes").await;
+        is_restored.set(true);
+        said
+    };
+    let (said, ()) = tokio::join!(Box::pin(restore), write);
+    assert!(said.contains("1 key returned") && said.contains("left alone, because"), "{said}");
+    run_script(&scene, &format!("{} --only-missing --yes", said.lines().last().unwrap())).await;
+    assert_eq!(count().await, written.get() + 1);
     scene.finish().await;
 }
 

@@ -46,7 +46,7 @@ async fn it_shows_each_write_and_its_undo_after_a_compaction_and_a_lost_segment_
     let undo = "kubectl etcd -n ns restore db --prefix /orders/ --at 62 --only-missing";
     let deletions = rows(&store, "--deletes", "prefix count fromRevision toRevision undo");
     assert_eq!(deletions, json!([["/orders/", 60, 63, 63, undo]]));
-    let groups = json!([["put", 61, 2, 64], ["put", 1, 62, 62], ["delete", 60, 63, 63]]);
+    let groups = json!([["put", 60, 2, 61], ["put", 1, 62, 62], ["delete", 60, 63, 63], ["put", 1, 64, 64]]);
     assert_eq!(rows(&store, "", "change count fromRevision toRevision"), groups);
     let writes = json!([["put", 61, null], ["delete", 63, null]]);
     assert_eq!(rows(&store, "/orders/59", "change revision value"), writes);
