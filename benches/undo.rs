@@ -1,7 +1,7 @@
 //! How fast `kubectl etcd history` reads a backup, and how soon deleted keys are back in a large database.
 //!
 //! Run as `make bench-undo`. `WRITES` (1,000,000) is the length of the history, and `GIB` (1) the size of the database. 0 leaves
-//! that part out.
+//! that part out. `BENCH_RUNS` (3) is the number of runs.
 
 use std::{
     fs,
@@ -30,7 +30,6 @@ use crate::{
     },
 };
 
-const RUNS: usize = 3;
 /// Its Pods' memory is measured by the beginning of this name.
 const CLUSTER: &str = "large-db";
 
@@ -83,7 +82,7 @@ async fn time_history(writes: u64, table: &mut Table) -> Result<()> {
     {
         let file = wanted.map_or(format!(" {}", exported.display()), |_| String::new());
         let (mut times, mut peak) = (Vec::new(), 0.0_f64);
-        for _ in 0..RUNS {
+        for _ in 0..number("BENCH_RUNS", 3) {
             let _ = fs::remove_file(&exported);
             let since = Instant::now();
             peak = peak.max(run_for_peak(&mut plugin(&format!("{verb} {folder}{file}"))?).await?);
@@ -121,7 +120,7 @@ async fn time_undo(gib: i64, table: &mut Table) -> Result<()> {
     run(&format!("backup schedule {CLUSTER} {to} --keep-days 1 --continuous")).await?;
 
     let (writer, mut times) = (Writer::start(&clusters, CLUSTER).await?, [Vec::new(), Vec::new()]);
-    for n in 0..RUNS {
+    for n in 0..number("BENCH_RUNS", 3) {
         let prefix = format!("/registry/pods/{n}/");
         let deleted =
             client.delete(&*prefix, Some(DeleteOptions::new().with_prefix())).await.context("deleting")?;

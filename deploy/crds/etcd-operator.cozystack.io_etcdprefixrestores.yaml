@@ -56,7 +56,9 @@ spec:
                 - Replace
                 type: string
               keepWritesAfter:
-                description: A key that a client has written after this revision is left alone. Absent means the revision at which the restore begins.
+                description: |-
+                  A key that a client has written after this revision is left alone. Absent means the revision at which the restore begins.
+                  Once etcd has compacted this revision, a key that was deleted after it can return.
                 format: int64
                 minimum: 1.0
                 type: integer

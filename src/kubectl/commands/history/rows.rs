@@ -1,11 +1,14 @@
 //! Prints a history as it is read, because it may not fit into memory: as a table, or as a list in JSON or YAML.
 
+use std::{borrow::Cow, fmt::Write as _, sync::Arc};
+
 use etcd_operator_backup::{
     history::{Gap, Write, groups::Group},
     show_time,
 };
 use etcd_operator_core::{kinds::windows::Point, time::Time};
 use k8s_openapi::ByteString;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
@@ -29,6 +32,8 @@ pub(super) struct Rows<'a, 'b> {
     is_reused: bool,
     /// Of the column with the revisions.
     width: usize,
+    /// The last time that was shown. Many writes share it.
+    shown: (Time, Arc<str>),
     buffer: String,
     is_empty: bool,
 }
@@ -39,7 +44,10 @@ fn show(time: Time) -> String {
 }
 
 /// Text stays as it is. Other bytes are escaped.
-fn escape(bytes: &[u8]) -> String {
+fn escape(bytes: &[u8]) -> Cow<'_, str> {
+    if bytes.iter().all(|byte| (b' '..=b'~').contains(byte)) {
+        return String::from_utf8_lossy(bytes);
+    }
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         chunk
@@ -48,15 +56,33 @@ fn escape(bytes: &[u8]) -> String {
             .for_each(|c| if c.is_control() { text.extend(c.escape_default()) } else { text.push(c) });
         text += &chunk.invalid().escape_ascii().to_string();
     }
-    text
+    text.into()
 }
 
-/// Sets the field `name`, or `nameBase64` if the bytes are no UTF-8.
-fn set(row: &mut Value, name: &str, bytes: &[u8]) {
-    match str::from_utf8(bytes) {
-        Ok(text) => row[name] = json!(text),
-        Err(_) => row[format!("{name}Base64")] = json!(ByteString(bytes.to_vec())),
-    }
+/// The bytes as text, or else for the field in base64.
+fn encode(bytes: &[u8]) -> (Option<&str>, Option<ByteString>) {
+    str::from_utf8(bytes).map_or_else(|_| (None, Some(ByteString(bytes.to_vec()))), |text| (Some(text), None))
+}
+
+/// A write in JSON or YAML. It borrows, because there may be millions.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase", tag = "type", rename = "write")]
+struct WriteRow<'a> {
+    change: &'a str,
+    time: &'a str,
+    revision: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<ByteString>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<ByteString>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    undo: Option<String>,
 }
 
 /// The longest beginning that `--prefix` takes.
@@ -74,8 +100,8 @@ impl<'a, 'b> Rows<'a, 'b> {
         last_revision: i64,
     ) -> Self {
         let width = (2 * last_revision.to_string().len() + 1).max("REVISIONS".len());
-        let (cluster, buffer) = Default::default();
-        Self { screen, args, global, flags, cluster, is_reused: false, width, buffer, is_empty: true }
+        let (cluster, shown, buffer) = Default::default();
+        Self { screen, args, global, flags, cluster, is_reused: false, width, shown, buffer, is_empty: true }
     }
 
     pub(super) fn begin(&mut self, cluster: String, is_reused: bool) {
@@ -90,16 +116,26 @@ impl<'a, 'b> Rows<'a, 'b> {
         if !self.wants(write) {
             return Ok(());
         }
-        let (undo, value) = (self.undo(&Group::of(write)), write.value.as_ref().filter(|_| self.args.values));
+        let undo = if write.value.is_none() { self.undo(&Group::of(write)) } else { None };
+        let value = write.value.as_ref().filter(|_| self.args.values);
         if self.args.output.is_data() {
-            let change = if write.value.is_some() { "put" } else { "delete" };
-            let mut row = json!({"type": "write", "change": change, "time": show(write.time), "revision": write.revision});
-            set(&mut row, "key", &write.key);
-            value.iter().for_each(|value| set(&mut row, "value", value));
-            if write.lease != 0 {
-                row["lease"] = json!(format!("{:x}", write.lease));
-            }
-            return self.add_data(row, undo);
+            let (change, time) =
+                (if write.value.is_some() { "put" } else { "delete" }, &self.show(write.time));
+            let ((key, key_base64), (value, value_base64)) =
+                (encode(&write.key), value.map(|it| encode(it)).unwrap_or_default());
+            let (revision, lease) =
+                (write.revision, (write.lease != 0).then(|| format!("{:x}", write.lease)));
+            return self.add_data(&WriteRow {
+                change,
+                time,
+                revision,
+                key,
+                key_base64,
+                value,
+                value_base64,
+                lease,
+                undo,
+            });
         }
         let change = match &write.value {
             None => "deleted",
@@ -121,8 +157,12 @@ impl<'a, 'b> Rows<'a, 'b> {
         if self.args.output.is_data() {
             let mut row = span("group", from, to);
             (row["change"], row["count"]) = (json!(if deleted { "delete" } else { "put" }), json!(count));
-            set(&mut row, "prefix", &group.prefix);
-            return self.add_data(row, undo);
+            match encode(&group.prefix) {
+                (Some(text), _) => row["prefix"] = json!(text),
+                (None, bytes) => row["prefixBase64"] = json!(bytes),
+            }
+            undo.into_iter().for_each(|undo| row["undo"] = json!(undo));
+            return self.add_data(&row);
         }
         let each = || {
             let (cluster, prefix) = (self.command("history"), quote(&text_prefix(&group.prefix)));
@@ -132,7 +172,7 @@ impl<'a, 'b> Rows<'a, 'b> {
         let below = undo.map(|undo| format!("undo: {undo}")).or(deleted.then(each));
         let last = (to.revision != from.revision).then(|| format!("-{}", to.revision)).unwrap_or_default();
         let change = format!("{count} {}", if deleted { "deleted" } else { "put" });
-        let keys = if group.prefix.is_empty() { "(various)".to_owned() } else { escape(&group.prefix) };
+        let keys = if group.prefix.is_empty() { "(various)".into() } else { escape(&group.prefix) };
         self.add_line(from.time, &format!("{}{last}", from.revision), &change, &keys, below)
     }
 
@@ -140,7 +180,7 @@ impl<'a, 'b> Rows<'a, 'b> {
         if self.args.output.is_data() {
             let mut row = span("gap", *from, *to);
             row["message"] = json!(why);
-            return self.add_data(row, None);
+            return self.add_data(&row);
         }
         self.add_line(
             from.time,
@@ -186,12 +226,22 @@ impl<'a, 'b> Rows<'a, 'b> {
         ))
     }
 
-    fn add_data(&mut self, mut row: Value, undo: Option<String>) -> Result<(), Failure> {
-        undo.into_iter().for_each(|undo| row["undo"] = json!(undo));
-        self.add(&match self.args.output {
-            Format::Json => format!("{}\n  {row}", if self.is_empty { "[" } else { "," }),
-            _ => serde_yaml_ng::to_string(&[row]).map_err(|error| Failure::refused(error.to_string()))?,
-        })
+    fn show(&mut self, time: Time) -> Arc<str> {
+        if self.shown.0 != time {
+            self.shown = (time, show(time).into());
+        }
+        self.shown.1.clone()
+    }
+
+    fn add_data(&mut self, row: &impl Serialize) -> Result<(), Failure> {
+        let text = if self.args.output == Format::Json {
+            self.buffer += if self.is_empty { "[\n  " } else { ",\n  " };
+            serde_json::to_string(row).map_err(|error| error.to_string())
+        } else {
+            serde_yaml_ng::to_string(&[row]).map_err(|error| error.to_string())
+        };
+        self.buffer += &text.map_err(Failure::refused)?;
+        self.end_row()
     }
 
     fn add_line(
@@ -202,18 +252,17 @@ impl<'a, 'b> Rows<'a, 'b> {
         keys: &str,
         below: Option<String>,
     ) -> Result<(), Failure> {
-        let width = self.width;
-        let line = |[time, revisions, change, keys]: [&str; 4]| {
-            format!("{time:20}  {revisions:width$}  {change:12}  {keys}\n")
-        };
-        let head = if self.is_empty { line(["TIME", "REVISIONS", "CHANGE", "KEYS"]) } else { String::new() };
-        let below = below.map(|text| format!("  {text}\n")).unwrap_or_default();
-        self.add(&(head + &line([&show(time), revisions, change, keys]) + &below))
+        let (width, time) = (self.width, self.show(time));
+        let head = self.is_empty.then_some(["TIME", "REVISIONS", "CHANGE", "KEYS"]);
+        for [time, revisions, change, keys] in head.into_iter().chain([[&*time, revisions, change, keys]]) {
+            let _ = writeln!(self.buffer, "{time:20}  {revisions:width$}  {change:12}  {keys}");
+        }
+        self.buffer.extend(below.map(|text| format!("  {text}\n")));
+        self.end_row()
     }
 
-    fn add(&mut self, text: &str) -> Result<(), Failure> {
+    fn end_row(&mut self) -> Result<(), Failure> {
         self.is_empty = false;
-        self.buffer += text;
         if self.buffer.len() < BUFFER { Ok(()) } else { self.screen.write(std::mem::take(&mut self.buffer)) }
     }
 }
