@@ -241,6 +241,8 @@ fn symptom(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Opti
     let down = |message| found(Rank::Symptom, Severity::Warning, Reason::MemberNotServing, message);
     let furthest = s.members.iter().filter_map(|m| Some(m.probe.status()?.raft_index)).max().unwrap_or(0);
     let is_new = m.pod.present().is_none_or(|pod| pod.deleting || s.now.since(pod.created) < STUCK);
+    let recorded = &m.member.recorded;
+    let has_served_in = |pod: &PodView| recorded.ready && recorded.pod_uid.as_ref() == Some(&pod.uid);
     match (&m.pod, m.probe.status()) {
         _ if !s.is_voter(m) => None,
         (_, Some(status)) if m.probe.serves() => {
@@ -261,6 +263,8 @@ fn symptom(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Opti
         (Presence::Present(pod), _) if !pod.has_run() && !m.member.recorded.is_voter && !m.member.adopted => {
             None
         }
+        // The operator has seen it serve before the kubelet has reported its start.
+        (Presence::Present(pod), _) if !pod.has_run() && has_served_in(pod) => None,
         // The EtcdCluster may have been read just before it was scaled up.
         _ if is_new && (!s.is_formed() || s.cluster.replicas == 0 && s.cluster.was_scaled_to_zero) => None,
         _ if is_new && pause::transition(s).is_some() => None,

@@ -64,6 +64,19 @@ fn a_learner_that_was_added_between_two_reads_of_the_plugin_is_no_stranger() {
 }
 
 #[test]
+fn a_member_that_serves_before_its_kubelet_reports_the_start_is_not_down() {
+    let mut s = cluster(3, vec![voter(0), voter(1), dead(2)]);
+    let pod = PodView { started: false, running: false, ..idle_pod(2) };
+    (s.members[2].member.recorded.pod_uid, s.members[2].pod) =
+        (Some(pod.uid.clone()), Presence::Present(pod));
+    for is_ready in [true, false] {
+        s.members[2].member.recorded.ready = is_ready;
+        let found = diagnose(&s, &[], &Surroundings::default());
+        assert_eq!(found.iter().any(|f| f.reason == Reason::MemberNotServing), !is_ready, "{found:?}");
+    }
+}
+
+#[test]
 fn a_migration_has_lost_no_member_but_a_paused_cluster_may() {
     let mut s = cluster(3, vec![]);
     (s.cluster.paused, s.list) = (true, ObservedList::Unknown { since: NOW });

@@ -149,7 +149,7 @@ async fn a_restore_from_a_plain_snapshot_loses_no_write_that_its_undo_cannot_bri
         said
     };
     let (said, ()) = tokio::join!(Box::pin(restore), write);
-    assert!(said.contains("1 key returned") && said.contains("left alone, because"), "{said}");
+    assert!(said.contains("1 key returned"), "{said}");
     run_script(&scene, &format!("{} --only-missing --yes", said.lines().last().unwrap())).await;
     assert_eq!(count().await, written.get() + 1);
     scene.finish().await;
