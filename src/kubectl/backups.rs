@@ -108,9 +108,10 @@ impl Backups {
         })
     }
 
-    /// Whether a recorder stores the cluster's writes now.
-    pub(crate) fn is_recording(&self) -> bool {
-        self.windows().any(|window| self.is_growing(window))
+    /// Whether the recorder of the named schedule, or else of any, stores the cluster's writes now.
+    pub(crate) fn is_recording(&self, schedule: Option<&str>) -> bool {
+        let chosen = self.schedules.iter().filter(|it| schedule.is_none_or(|name| it.name_any() == name));
+        chosen.flat_map(windows).any(|window| self.is_growing(window))
     }
 
     /// The schedules. Without one, the newest snapshot that has succeeded or has a problem, as from a CronJob.

@@ -200,7 +200,7 @@ impl Record {
     async fn overlapping(&self, etcd: &Keys) -> Result<Vec<Self>, Failure> {
         let (mut overlapping, mut scan) = (Vec::new(), etcd.scan(RECORDS).await.map_err(etcd_failure)?);
         while let Some(page) = etcd.page(&mut scan).await.map_err(etcd_failure)? {
-            let all = page.into_iter().map(|entry| Self::decode(entry.key, &entry.value, 0));
+            let all = page.into_iter().map(|entry| Self::decode(entry.key, &entry.value, entry.revision));
             overlapping
                 .extend(all.filter(|other| other.key != self.key && overlap(&other.prefix, &self.prefix)));
         }
@@ -211,7 +211,7 @@ impl Record {
     /// wins.
     ///
     /// Fails if an overlapping restore is newer, or if this one has run before under another UID: clients may be writing again
-    /// by now.
+    /// by now. A merge also fails if another restore has written since it began, because it would take those writes for a client's.
     pub(super) async fn claim(&mut self, etcd: &Keys, stage: Stage) -> Result<(), Failure> {
         let overlapping = self.overlapping(etcd).await?;
         if let Some(newer) = overlapping.iter().find(|other| other.created > self.created) {
@@ -234,10 +234,19 @@ impl Record {
         }
         self.reach(etcd, stage.clone()).await?;
         let overlapping = self.overlapping(etcd).await?;
-        for other in overlapping {
+        for other in &overlapping {
             if matches!(other.stage, Stage::Clearing | Stage::Written(_) | Stage::Merging(_)) {
                 self.commit(etcd, stage.clone(), Edit::Put, &[other.encode(&Stage::Superseded)]).await?;
             }
+        }
+        if let Stage::Merging(Progress { begun, .. }) = stage
+            && let Some(other) =
+                overlapping.iter().find(|other| other.revision > begun && other.stage != Stage::Superseded)
+        {
+            return Err(Failure::Permanent(format!(
+                "another EtcdPrefixRestore has written under {} since revision {begun}, at which this one began. That one has ended now",
+                other.prefix
+            )));
         }
         Ok(())
     }

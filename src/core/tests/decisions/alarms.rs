@@ -66,7 +66,7 @@ fn a_learner_that_was_added_between_two_reads_of_the_plugin_is_no_stranger() {
 #[test]
 fn a_member_that_serves_before_its_kubelet_reports_the_start_is_not_down() {
     let mut s = cluster(3, vec![voter(0), voter(1), dead(2)]);
-    let pod = PodView { started: false, running: false, ..idle_pod(2) };
+    let pod = PodView { created: NOW, started: false, running: false, ..idle_pod(2) };
     (s.members[2].member.recorded.pod_uid, s.members[2].pod) =
         (Some(pod.uid.clone()), Presence::Present(pod));
     for is_ready in [true, false] {

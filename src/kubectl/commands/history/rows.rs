@@ -36,6 +36,8 @@ pub(super) struct Rows<'a, 'b> {
     shown: (Time, Arc<str>),
     buffer: String,
     is_empty: bool,
+    /// The number of undo commands so far.
+    undos: usize,
 }
 
 /// In whole seconds, rounded down. So a restore to the time of a write is from before that write.
@@ -100,8 +102,8 @@ impl<'a, 'b> Rows<'a, 'b> {
         last_revision: i64,
     ) -> Self {
         let width = (2 * last_revision.to_string().len() + 1).max("REVISIONS".len());
-        let (cluster, shown, buffer) = Default::default();
-        Self { screen, args, global, flags, cluster, is_reused: false, width, shown, buffer, is_empty: true }
+        let (cluster, is_reused, shown, buffer, undos) = Default::default();
+        Self { screen, args, global, flags, cluster, is_reused, width, shown, buffer, is_empty: true, undos }
     }
 
     pub(super) fn begin(&mut self, cluster: String, is_reused: bool) {
@@ -170,7 +172,7 @@ impl<'a, 'b> Rows<'a, 'b> {
             format!("each: {cluster} {period} --deletes --each{} -- {prefix}", self.flags)
         };
         let below = undo.map(|undo| format!("undo: {undo}")).or(deleted.then(each));
-        let last = (to.revision != from.revision).then(|| format!("-{}", to.revision)).unwrap_or_default();
+        let last = if to.revision == from.revision { String::new() } else { format!("-{}", to.revision) };
         let change = format!("{count} {}", if deleted { "deleted" } else { "put" });
         let keys = if group.prefix.is_empty() { "(various)".into() } else { escape(&group.prefix) };
         self.add_line(from.time, &format!("{}{last}", from.revision), &change, &keys, below)
@@ -205,6 +207,9 @@ impl<'a, 'b> Rows<'a, 'b> {
         if self.args.output.is_data() {
             self.screen.divert();
         }
+        if self.undos > 1 {
+            self.screen.say("If the prefixes of undo commands overlap, run the last one first. Each key then gets its newest value.")?;
+        }
         self.screen.say(period)
     }
 
@@ -215,8 +220,9 @@ impl<'a, 'b> Rows<'a, 'b> {
     }
 
     /// The command that brings the group's deleted keys back.
-    fn undo(&self, group: &Group) -> Option<String> {
+    fn undo(&mut self, group: &Group) -> Option<String> {
         let (point, prefix) = (group.undo()?, Some(text_prefix(&group.prefix)).filter(|it| !it.is_empty())?);
+        self.undos += 1;
         let at = if self.is_reused { show(point.time) } else { point.revision.to_string() };
         Some(format!(
             "{} --prefix {} --at {at} --only-missing{}",

@@ -47,12 +47,14 @@ impl Restore<'_> {
         screen: &mut Screen<'_>,
     ) -> Result<(), Failure> {
         let Self { kubernetes, cluster, prefix, args } = *self;
-        if source.target.as_ref().is_some_and(|target| target.latest) && backups.is_recording() {
+        // Without a recorder too, the latest point would be the present: the snapshot that is taken first.
+        if source.target.as_ref().is_some_and(|target| target.latest) {
             return Err(Failure::refused(format!(
-                "--prefix needs an earlier point in --at. To find it, run kubectl etcd history {} --deletes",
+                "--prefix needs an earlier point in --at. To find it, run kubectl etcd history {0} --deletes, or kubectl etcd backup list {0}",
                 cluster.name_any()
             )));
         }
+        let is_recording = backups.is_recording(args.schedule.as_deref());
         (outcome["cluster"], outcome["to"]) = (json!(qualified_name(cluster)), json!(moment));
         let mut spec = EtcdPrefixRestoreSpec {
             cluster_ref: LocalObjectReference { name: cluster.name_any() },
@@ -65,7 +67,8 @@ impl Restore<'_> {
         handover::check_operator(kubernetes).await?;
         // With --yes the backup is read only once.
         let counted = if args.yes && !args.dry_run { None } else { Some(self.preview(&spec, screen).await?) };
-        let saves = !backups.is_recording() && !args.skip_snapshot;
+        spec.keep_writes_after = counted.map(|counted| counted.revision_before);
+        let saves = !is_recording && !args.skip_snapshot;
         let title = format!("Restore the keys that begin with {prefix} in {}", qualified_name(cluster));
         counted.iter().try_for_each(|counted| self.check_prefix(counted))?;
         let plan = describe(moment, counted.as_ref(), args.only_missing, saves && !args.dry_run);
@@ -81,7 +84,7 @@ impl Restore<'_> {
         let saved = if saves { Some(self.save(folder, screen).await?) } else { None };
         // A write after the snapshot is in no backup, so nothing could bring it back.
         let (saved, saved_revision) = saved.unzip();
-        spec.keep_writes_after = counted.map(|counted| counted.revision_before).or(saved_revision);
+        spec.keep_writes_after = spec.keep_writes_after.or(saved_revision);
         let name = self.create(spec, "restore").await?;
         outcome["prefixRestore"] = json!(name);
         let fate = format!(
@@ -104,7 +107,7 @@ impl Restore<'_> {
         let point = match saved {
             _ if writes_nothing(&done) => return Ok(()),
             Some(snapshot) => format!("--snapshot {snapshot}"),
-            None if backups.is_recording() => format!("--at {}", done.revision_before),
+            None if is_recording => format!("--at {}", done.revision_before),
             None => return Ok(()),
         };
         outcome["undo"] = json!(self.undo(&point));
@@ -251,7 +254,8 @@ fn describe(moment: String, counted: Option<&KeyChanges>, only_missing: bool, sa
             "every write under the prefix from then until now. --only-missing keeps them".to_owned(),
         ));
     }
-    plan.push(("outage", "none. A key that a client writes from now on is left alone".to_owned()));
+    let since = if counted.is_some() { "from now on" } else { "once the restore has begun" };
+    plan.push(("outage", format!("none. A key that a client writes {since} is left alone")));
     plan.extend(
         saves
             .then(|| ("first", "the current data is saved as an EtcdSnapshot, in the same store".to_owned())),

@@ -80,7 +80,8 @@ async fn delete_and_undo(scene: &Scene, client: kube::Client, delay: Duration) {
     let commands = Vec::from_iter(shown.lines().filter_map(|line| line.strip_prefix("  undo: ")));
     // The fourth is for the CRD's APIService, which the API server creates again by itself.
     assert!(commands.len() <= 4, "{shown}");
-    for command in commands {
+    assert!(shown.contains("run the last one first"), "{shown}");
+    for command in commands.iter().rev() {
         println!("$ {command}\n{}", run_script(scene, &format!("{command} --yes")).await);
     }
     assert_eq!((list(&maps, 20).await, list(&orders, 40).await), before);

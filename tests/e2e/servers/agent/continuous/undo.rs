@@ -44,7 +44,7 @@ impl Workload {
         match self.rng.random_range(0..100) {
             0..4 => self.leases.push(self.client.lease_grant(3_600, None).await.unwrap().id()),
             4..6 if !self.leases.is_empty() => {
-                drop(self.client.lease_revoke(self.leases.remove(0)).await.unwrap())
+                self.client.lease_revoke(self.leases.remove(0)).await.unwrap();
             }
             6..9 => drop(self.client.delete(key, Some(DeleteOptions::new().with_prefix())).await.unwrap()),
             9..25 => drop(self.client.delete(key, None).await.unwrap()),
@@ -126,6 +126,46 @@ async fn count_events(client: &mut Client, after: i64) -> usize {
     }
 }
 
+/// The settings of the restore with this number.
+fn request(server: &Server, place: &Env, number: u64, prefix: &str, own: &[(&'static str, &str)]) -> Env {
+    let all = [
+        ("ETCD_ENDPOINTS", &*format!("http://{}", server.client)),
+        ("RESTORE_UID", &number.to_string()),
+        ("RESTORE_CREATED", &number.to_string()),
+        ("KEY_PREFIX", prefix),
+        ("MAX_DATABASE_BYTES", "2147483648"),
+        ("MAX_REQUEST_BYTES", "1572864"),
+        ("MAX_TXN_OPS", "3"),
+    ];
+    changed(place.clone(), &[&all, own].concat())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_does_not_take_the_writes_of_another_for_a_clients() {
+    let store = Store::start(false).await;
+    let place = with(packed_for(store.at("prod"), &["old"]), "AGE_IDENTITIES", &key("old"));
+    let (server, mut recorder) = begin(&place).await;
+    let (wrong, right) = (put(&server, "/a", "wrong").await, put(&server, "/a", "right").await);
+    recorder.reaches(right).await;
+    let restore = |number, target: i64, begun: i64| {
+        let (scratch, target, begun) = (Folder::new(), target.to_string(), begun.to_string());
+        let own = [
+            ("EXISTING_KEYS", "Replace"),
+            ("RESTORE_TARGET", &target),
+            ("KEEP_WRITES_AFTER", &begun),
+            ("SCRATCH_DIR", scratch.0.to_str().unwrap()),
+        ];
+        let output = agent("restore-prefix", &[request(&server, &place, number, "/a", &own)]);
+        serde_json::from_slice::<Value>(&output.stdout).map_err(|_| format!("{output:?}"))
+    };
+    restore(1, wrong, right).unwrap();
+    let refusal = restore(2, right, right).unwrap_err();
+    assert!(refusal.contains("another EtcdPrefixRestore has written under /a"), "{refusal}");
+    let client = server.raw().await;
+    restore(3, right, state(&client).await.0).unwrap();
+    assert_eq!(state(&client).await.1[&b"/a"[..]].0, b"right");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_prefix_equals_the_model() {
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
@@ -159,19 +199,12 @@ async fn a_restored_prefix_equals_the_model() {
         let prefix = *[&FOLDERS[..], &["/", "/", "/none"]].concat().choose(&mut work.rng).unwrap();
         let (replaces, patience) = (work.rng.random_ratio(2, 3), work.rng.random_range(0.05..0.3));
         println!("{prefix} from {point:?} at revision {begun}, replaces: {replaces}");
-        let request = [
+        let own = [
             (point.0, &*point.1),
-            ("ETCD_ENDPOINTS", &format!("http://{}", server.client)),
-            ("RESTORE_UID", &round.to_string()),
-            ("RESTORE_CREATED", &round.to_string()),
-            ("KEY_PREFIX", prefix),
             ("EXISTING_KEYS", if replaces { "Replace" } else { "Keep" }),
             ("KEEP_WRITES_AFTER", &begun.to_string()),
-            ("MAX_DATABASE_BYTES", "2147483648"),
-            ("MAX_REQUEST_BYTES", "1572864"),
-            ("MAX_TXN_OPS", "3"),
         ];
-        let request = changed(place.clone(), &request);
+        let request = request(&server, &place, round, prefix, &own);
         let mut expected = model(before.clone(), &saved, prefix, replaces, &work.leases);
         let counted = restore_with_crashes("compare-prefix", &request, 120.0)["changes"].clone();
         let returned = expected.keys().filter(|key| !before.contains_key(*key)).count();
