@@ -37,7 +37,7 @@ fn is_hurried(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.is_voter(m) && (lacks_quorum(s) || holds_up_cure || (was_down && s.is_outside_window()))
 }
 
-/// The time of a Pod that has no node or shows a failure. It has no progress to lose.
+/// The time of a Pod that has no node or shows a failure.
 pub(super) fn for_blocked_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     let turns = u32::try_from(quorum(s.voters().count())).unwrap_or(u32::MAX);
     let timeout = s.cluster.pending_timeout;
@@ -59,10 +59,13 @@ pub(super) fn for_refusal(s: &ClusterSituation, m: &MemberFacts) -> Duration {
 
 /// The time of a Pod in which etcd has not started.
 pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Duration {
-    match is_hurried(s, m) && !pod.is_blocked() {
-        true => for_slow_pod(s, m).min(s.cluster.pending_timeout),
+    let time = match is_hurried(s, m) && !pod.is_blocked() {
+        true => for_slow_pod(s, m),
+        // Its failure may pass, and the next Pod would need a slow setup again.
+        false if pod.ip.is_some() => for_blocked_pod(s, m).max(m.starts.setup / 4),
         false => for_blocked_pod(s, m),
-    }
+    };
+    time.min(s.cluster.pending_timeout)
 }
 
 /// The time of a member that runs without serving.

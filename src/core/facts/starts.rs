@@ -1,5 +1,7 @@
 //! What this process has seen of a member's Pods, beyond the present one.
 
+use std::time::Duration;
+
 use crate::time::Time;
 
 /// How the member's Pods have started and crashed.
@@ -10,6 +12,8 @@ pub struct Starts {
     pub given_up: Vec<Time>,
     /// How many such Pods there have been.
     pub ever_given_up: u32,
+    /// How long a Pod takes from its node to its address, as for a volume. The shorter of the last two, because one may have hung.
+    pub setup: Duration,
     /// When the member got its present revision. None if it had it before.
     pub revised: Option<Time>,
     /// When etcd last exited with the member's present revision.

@@ -17,6 +17,8 @@ pub(super) struct StartsWatch {
     pub seen: Starts,
     /// The Pod that was observed last.
     pod: Option<WatchedPod>,
+    /// See [`Starts::setup`].
+    last_setup: Duration,
     serving_since: Option<Time>,
     /// A hash of the member's revision.
     revision: Option<u64>,
@@ -27,6 +29,7 @@ struct WatchedPod {
     uid: Uid,
     made_from: u64,
     restarts: u32,
+    has_ip: bool,
     /// When its present stage began, if it has a node and shows no failure.
     quiet_since: Option<Time>,
 }
@@ -85,10 +88,15 @@ impl StartsWatch {
             self.seen.ran_out_of_memory |= is_out_of_memory;
         }
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
+        if pod.ip.is_some() && !same.as_ref().is_some_and(|last| last.has_ip) {
+            let setup = same.map_or(Duration::ZERO, |_| quiet_for);
+            (self.seen.setup, self.last_setup) = (setup.min(self.last_setup), setup);
+        }
         self.pod = Some(WatchedPod {
             uid: pod.uid.clone(),
             made_from: pod.made_from,
             restarts: pod.restarts,
+            has_ip: pod.ip.is_some(),
             quiet_since,
         });
     }

@@ -628,8 +628,10 @@ mod slow {
             11_957, 12_001, 13_755, 14_585, 19_168,
         ]
         .map(|offset| EDITS.start + offset);
-        let slow = [2_843, 2_985, 4_059, 4_925, 8_159, 9_782, 15_407, 16_463, 16_706, 17_759, 18_183, 18_859]
-            .map(|offset| SLOW.start + offset);
+        let slow = [
+            2_843, 2_985, 4_059, 4_925, 8_159, 9_782, 15_371, 15_407, 16_463, 16_706, 17_759, 18_183, 18_859,
+        ]
+        .map(|offset| SLOW.start + offset);
         for seed in outages.into_iter().chain(edits).chain(slow) {
             if let Some(message) = schedule::run(seed, None).violation {
                 run::fail(seed, &message);
