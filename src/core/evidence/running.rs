@@ -11,6 +11,7 @@ use crate::{
     certificates::MemberTls,
     disk::COPY_RATE,
     etcd::Probe,
+    record::LastGood,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
     state::MemberState::{BackOff, Stalled},
@@ -207,7 +208,13 @@ pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let goes_back = |permit: &Permit| {
         permit.was_down() && permit.changes_revision() && permit.generation >= m.member.pod_generation
     };
-    s.cluster.recorded.pause().is_some_and(|(good, _)| !good.differs_reversibly(&m.member.blueprint))
+    let has_last_good = |good: &LastGood| {
+        // The pause ends one write before the member gets the target again.
+        let is_retried =
+            good.retry.is_some() && s.target().is_some_and(|it| it.differs_reversibly(&good.blueprint));
+        (good.rollback.is_some() || is_retried) && !good.blueprint.differs_reversibly(&m.member.blueprint)
+    };
+    s.cluster.recorded.last_good.as_deref().is_some_and(has_last_good)
         && m.member.permit.as_ref().is_some_and(goes_back)
         && m.awaits_restart()
         && m.probe.serves()

@@ -251,7 +251,7 @@ impl World {
             let pod =
                 self.server.pod(m).filter(|p| p.view.ready && !p.view.deleting && self.flaw_of(m).is_none());
             pod.is_some_and(|p| {
-                self.etcd.processes.iter().any(|q| q.m == m && self.is_in_dns(q))
+                self.etcd.processes.iter().any(|q| q.m == m && self.is_in_dns(q) && !q.defragmenting)
                     && target
                         .as_ref()
                         .is_some_and(|t| !t.settings_differ(&p.made_from) && t.version == p.made_from.version)
