@@ -103,7 +103,7 @@ async fn time_undo(gib: i64, table: &mut Table) -> Result<()> {
         run_for_peak(plugin.env("KUBECONFIG", stage.testbed.kubeconfig())).await.map(|_| since.elapsed())
     };
     let spec = json!({"version": VERSION, "replicas": 1, "storage": {"size": format!("{}Gi", 4 * gib + 4), "whenDeleted": "Delete"},
-        "options": {"quotaBackendBytes": (gib + 1) << 30, "snapshotCount": 100}});
+        "options": {"quotaBackendBytes": (gib + gib / 4 + 1) << 30, "snapshotCount": 100}});
     form(&clusters, CLUSTER, &spec).await?;
     say("filling …");
     let mut client = connect(&clusters, CLUSTER).await?;
