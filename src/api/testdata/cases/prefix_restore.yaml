@@ -17,6 +17,9 @@
 - case: a folder that may be empty
   spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c}, target: {latest: true, allowEmpty: true}}}
   refused: must not empty the prefix
+- case: a revision, or nothing
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c}, target: {revision: 7, allowEmpty: true}}}
+  refused: allowEmpty needs latest
 - case: a cluster without a name
   spec: {clusterRef: {name: ""}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
   refused: must name the EtcdCluster
