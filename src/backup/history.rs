@@ -341,10 +341,10 @@ impl Reader<'_> {
             let value = (!event.deleted).then(|| Pair::decode(event.pair).unwrap_or_default().value);
             let (mut before, is_terminating) =
                 (Point { revision: revision - 1, time }, value.as_deref().is_some_and(is_terminating));
-            if !is_terminating {
-                before = self.terminating.remove(&*key).filter(|_| event.deleted).unwrap_or(before);
-            } else if self.terminating.len() < MOST_TERMINATING {
+            if is_terminating && self.terminating.len() < MOST_TERMINATING {
                 self.terminating.entry(key.to_vec()).or_insert(before);
+            } else if !is_terminating && !self.terminating.is_empty() {
+                before = self.terminating.remove(&*key).filter(|_| event.deleted).unwrap_or(before);
             }
             if revision > self.start && !has_passed(Point { revision, time }, self.query.until) {
                 visit(Item::Write(Write {
