@@ -629,8 +629,8 @@ mod slow {
         ]
         .map(|offset| EDITS.start + offset);
         let slow = [
-            2_843, 2_985, 4_059, 4_925, 6_851, 8_159, 9_782, 15_371, 15_407, 16_463, 16_706, 17_759, 18_183,
-            18_859,
+            2_843, 2_985, 4_059, 4_925, 6_851, 8_159, 9_782, 15_371, 15_407, 16_463, 16_706, 17_594, 17_759,
+            18_183, 18_859,
         ]
         .map(|offset| SLOW.start + offset);
         for seed in outages.into_iter().chain(edits).chain(slow) {

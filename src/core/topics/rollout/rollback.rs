@@ -14,7 +14,7 @@ use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    health::{self, Direction, Unhealthy, fallback, is_on_trial},
+    health::{self, Direction, Unhealthy, is_on_trial},
     lost::lost_volume,
     reason::Reason,
     record::{LastGood, Rollback},
@@ -120,20 +120,28 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<Unhealthy<'_>> {
 }
 
 /// The voters that have new settings, and have yet to be healthy with them. No further member becomes a voter meanwhile, unless it
-/// replaces a lost one.
+/// replaces a lost one. That includes the settings of an edit that was taken back, because the learner may have them too.
 pub(crate) fn proving(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
     let repairs = |good: &LastGood| {
         s.voters().count() < good.replicas.min(s.cluster.replicas)
             || s.members.iter().any(|m| lost_volume(m).is_some())
     };
-    let is_unproved = |m: &&MemberFacts| {
+    let good =
+        s.cluster.recorded.last_good.as_deref().filter(|good| good.rollback.is_none() && !repairs(good));
+    let is_abandoned = move |m: &MemberFacts| {
+        let mut kept = good.map(|good| &good.blueprint).into_iter().chain(s.target());
+        kept.all(|revision| revision.differs_reversibly(&m.member.blueprint))
+    };
+    let is_unproved = move |m: &&MemberFacts| {
         let leaves = |link: &Direction<'_>| {
             [link.from, link.to].iter().any(|end| !end.member.stays() || end.has_failed())
         };
-        let tries = health::has_target(s, m) || health::is_young(s, m, s.cluster.min_ready);
+        let tries = (is_on_trial(s) && health::has_target(s, m))
+            || is_abandoned(m)
+            || health::is_young(s, m, s.cluster.min_ready);
         m.member.stays() && tries && health::unhealthy_without(s, m, leaves).is_some()
     };
-    fallback(s).filter(|good| !repairs(good)).into_iter().flat_map(|_| s.voters()).filter(is_unproved)
+    good.into_iter().flat_map(|_| s.voters()).filter(is_unproved)
 }
 
 /// The rollout lasts until its last member is healthy too.
