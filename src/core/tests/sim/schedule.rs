@@ -469,12 +469,9 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         && w.adoptable().unwrap_or_else(|| w.recoverable() || w.salvageable().is_some());
     let must = w.restore_if_lost(must);
     let (mut idle, mut has_waited) = (0, false);
-    // A change of TLS is several rollouts.
-    let rounds = if w.tls_transitions.is_some() || w.rotations.is_some() || w.load.is_some() {
-        4 * ROUNDS
-    } else {
-        ROUNDS
-    };
+    // A change of TLS or of a CA is several rollouts.
+    let has_tls = w.server.cluster.iter().any(|c| c.view.tls.client.is_some() || c.view.tls.peer.is_some());
+    let rounds = if has_tls || w.tls_transitions.is_some() || w.load.is_some() { 4 * ROUNDS } else { ROUNDS };
     for n in 0..rounds {
         // In the end everybody gets every turn.
         w.tempts = w.tempts.filter(|_| n < 100);
