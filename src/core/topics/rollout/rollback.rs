@@ -137,7 +137,7 @@ pub(crate) fn proving(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts
             [link.from, link.to].iter().any(|end| !end.member.stays() || end.has_failed())
         };
         let tries = (is_on_trial(s) && health::has_target(s, m))
-            || is_abandoned(m)
+            || (is_abandoned(m) && m.serving_since.is_none())
             || health::is_young(s, m, s.cluster.min_ready);
         m.member.stays() && tries && health::unhealthy_without(s, m, leaves).is_some()
     };
