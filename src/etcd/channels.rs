@@ -1,4 +1,4 @@
-//! The process-wide pool of gRPC channels for reads, one per member Pod. A channel connects on its first call.
+//! The process-wide pool of gRPC channels for reads and membership changes, one per member Pod. A channel connects on its first call.
 
 use std::{
     collections::HashMap,

@@ -184,7 +184,7 @@ fn etcd_message(status: &Status) -> Option<&str> {
 }
 
 /// Why a connection could not be made.
-pub(crate) fn connect_error(error: &tonic::transport::Error, target: &Endpoint) -> EtcdFailure {
+pub(crate) fn connect_error(error: &(dyn Error + 'static), target: &Endpoint) -> EtcdFailure {
     let text = format!("member {} at {}: {}", target.member, target.address, chain(error));
     if sources(error).any(is_tls) { EtcdFailure::Tls(text) } else { EtcdFailure::Unreachable(text) }
 }

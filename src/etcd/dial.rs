@@ -189,7 +189,7 @@ impl Dialer {
 
 /// A connection to a member that is made when it is needed, and again when it is lost. Clones share it.
 ///
-/// For reads only: a process that took over the address between two calls would answer the second.
+/// A process that took over the address between two calls would answer the second, so a change needs [`Lazy::pin`].
 #[derive(Clone)]
 pub(crate) struct Lazy(Arc<LazyState>);
 
@@ -220,6 +220,12 @@ impl Lazy {
             Ok::<_, BoxError>(Connection::open(stream, origin).await?)
         });
         Ok(last.insert(opened.await?).clone())
+    }
+
+    /// A channel over the present connection, or a new one. When that is lost, calls fail.
+    pub(crate) async fn pin(self) -> Result<Channel, EtcdFailure> {
+        let connection = self.connection().await.map_err(|e| classify::connect_error(&*e, &self.0.target))?;
+        Ok(boxed(tower::service_fn(move |request| connection.clone().call(request).boxed())))
     }
 
     pub(crate) fn channel(self) -> Channel {

@@ -108,10 +108,15 @@ impl Etcd {
             }
             // Each voter but the last gets half of the remaining time, so that one black hole leaves time for the others.
             let share = if n + 1 == voters.len() { left } else { left / 2 };
-            let result = match self.connect_verified(target, share).await {
+            // The guard has just probed the voter over this connection, and a new one would cost a TLS handshake.
+            let pooled = async { self.channels().get(self.dialer(), target)?.pin().await };
+            let result = match self.verify_voter(pooled, target, share).await {
                 Ok(channel) => self.send(channel, target, change, &send).await,
                 Err(failure) => Err(failure),
             };
+            if result.as_ref().is_err_and(|failure| !matches!(failure, EtcdFailure::Refused(_))) {
+                self.channels().forget(&target.pod_uid);
+            }
             match &result {
                 Ok(_) => trace(change, target, &"done"),
                 Err(failure) => trace(change, target, failure),
@@ -130,6 +135,16 @@ impl Etcd {
         target: &Endpoint,
         share: Duration,
     ) -> Result<Channel, EtcdFailure> {
+        self.verify_voter(self.dialer().single(target), target, share).await
+    }
+
+    /// The channel that `connect` returns, if this voter answers on it. It must be one that never reconnects.
+    async fn verify_voter(
+        &self,
+        connect: impl Future<Output = Result<Channel, EtcdFailure>>,
+        target: &Endpoint,
+        share: Duration,
+    ) -> Result<Channel, EtcdFailure> {
         let deadline = Instant::now() + share;
         let silent = || {
             EtcdFailure::Unreachable(format!(
@@ -137,7 +152,7 @@ impl Etcd {
                 target.member, target.address
             ))
         };
-        let channel = timeout_at(deadline, self.dialer().single(target)).await.map_err(|_| silent())??;
+        let channel = timeout_at(deadline, connect).await.map_err(|_| silent())??;
         let call = Call { channel, target, limit: share };
         let status = match timeout_at(deadline, self.call(&call, Rpc::status)).await {
             Ok(Ok(status)) => status,

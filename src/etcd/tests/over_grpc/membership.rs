@@ -32,8 +32,8 @@ async fn each_change_reaches_the_voter_once_and_over_one_connection() {
     }
     assert_eq!(
         (fake.count("Status"), fake.connections()),
-        (4, 4),
-        "each change is checked on its own connection"
+        (4, 1),
+        "each change is checked again, on the same connection"
     );
 }
 
