@@ -210,8 +210,9 @@ pub(crate) fn has_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
     };
     let has_last_good = |good: &LastGood| {
         // The pause ends one write before the member gets the target again.
-        let is_retried =
-            good.retry.is_some() && s.target().is_some_and(|it| it.differs_reversibly(&good.blueprint));
+        let is_retried = good.retry.is_some()
+            && !s.has_spare_voter()
+            && s.target().is_some_and(|it| it.differs_reversibly(&good.blueprint));
         (good.rollback.is_some() || is_retried) && !good.blueprint.differs_reversibly(&m.member.blueprint)
     };
     s.cluster.recorded.last_good.as_deref().is_some_and(has_last_good)

@@ -12,7 +12,8 @@ pub struct Starts {
     pub given_up: Vec<Time>,
     /// How many such Pods there have been.
     pub ever_given_up: u32,
-    /// How long a Pod takes from its node to its address, as for a volume. The shorter of the last two, because one may have hung.
+    /// How long a Pod takes from its node to its address, as for a volume or a first pull. The shorter of the last two, because
+    /// one may have hung.
     pub setup: Duration,
     /// When the member got its present revision. None if it had it before.
     pub revised: Option<Time>,

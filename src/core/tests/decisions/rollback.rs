@@ -637,6 +637,21 @@ fn no_member_is_added_while_a_voter_has_just_started_with_an_earlier_edit() {
 }
 
 #[test]
+fn no_member_is_added_while_a_voter_has_crashed_with_an_edit_that_was_taken_back() {
+    let adds = |has_crashed: bool| {
+        let mut s = tried(bad, None);
+        serve(&mut s, 1);
+        s.members[1].starts.crashed = has_crashed.then_some(s.now);
+        s.cluster.replicas = 5;
+        edit(&mut s, |b| b.pod = blueprint().pod);
+        assert_eq!(step(&mut s), Some("PutBudget"));
+        pass(&mut s, 10);
+        step(&mut s) == Some("CreateMember")
+    };
+    assert_eq!([true, false].map(adds), [false, true]);
+}
+
+#[test]
 fn no_learner_is_promoted_while_a_voter_has_yet_to_be_healthy_with_the_spec() {
     let asks = |spec_unproved| {
         let s = MemberSituation { spec_unproved, ..situation(joined(3)) };

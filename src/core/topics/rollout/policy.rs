@@ -210,8 +210,12 @@ impl Rollout<'_> {
         (self.phase == Superseded).then_some(Step::StartOver)
     }
 
-    /// A member that fails with a new target may do better with the last good revision.
+    /// A member that fails with a new target may do better with the last good revision. A member that has come back gets the
+    /// target first, or it would end that pause at once.
     fn pause_for_a_failure(&self) -> Option<Step> {
+        if self.members.iter().any(|m| m.state == CameBack && !m.held) {
+            return None;
+        }
         let is_new = matches!(self.phase, FirstAttempt | Retry);
         let pauses = |m: &Member| is_new && m.revision == Target && m.has_failed() && !self.is_excused(m);
         self.members.iter().position(pauses).map(Step::Pause)

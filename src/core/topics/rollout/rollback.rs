@@ -120,7 +120,8 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<Unhealthy<'_>> {
 }
 
 /// The voters that have new settings, and have yet to be healthy with them. No further member becomes a voter meanwhile, unless it
-/// replaces a lost one. That includes the settings of an edit that was taken back, because the learner may have them too.
+/// replaces a lost one. That includes the settings of an edit that was taken back, while their voter is down, has crashed or has
+/// just started, because the learner may have them too.
 pub(crate) fn proving(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
     let repairs = |good: &LastGood| {
         s.voters().count() < good.replicas.min(s.cluster.replicas)
@@ -136,10 +137,10 @@ pub(crate) fn proving(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts
         let leaves = |link: &Direction<'_>| {
             [link.from, link.to].iter().any(|end| !end.member.stays() || end.has_failed())
         };
-        let tries = (is_on_trial(s) && health::has_target(s, m))
-            || (is_abandoned(m) && m.serving_since.is_none())
-            || health::is_young(s, m, s.cluster.min_ready);
-        m.member.stays() && tries && health::unhealthy_without(s, m, leaves).is_some()
+        let tries =
+            (is_on_trial(s) && health::has_target(s, m)) || health::is_young(s, m, s.cluster.min_ready);
+        let may_fail = is_abandoned(m) && (!m.probe.serves() || health::has_crashed(s, m));
+        m.member.stays() && (may_fail || (tries && health::unhealthy_without(s, m, leaves).is_some()))
     };
     good.into_iter().flat_map(|_| s.voters()).filter(is_unproved)
 }
