@@ -40,7 +40,7 @@ pub struct Deadlines {
     pub read: Duration,
     /// One membership call, without the check that comes before it.
     pub membership: Duration,
-    /// Interval of HTTP/2 pings on the connection of a change or a long call. etcd requires at least 5 s between them.
+    /// Interval of HTTP/2 pings on a connection that is made for one call. etcd requires at least 5 s between them.
     pub keep_alive: Duration,
     /// How long a ping may stay unanswered.
     pub keep_alive_timeout: Duration,
@@ -222,10 +222,19 @@ impl Lazy {
         Ok(last.insert(opened.await?).clone())
     }
 
-    /// A channel over the present connection, or a new one. When that is lost, calls fail.
+    /// A channel over the present connection, or a new one. When that is lost, calls fail before anything is sent.
     pub(crate) async fn pin(self) -> Result<Channel, EtcdFailure> {
         let connection = self.connection().await.map_err(|e| classify::connect_error(&*e, &self.0.target))?;
-        Ok(boxed(tower::service_fn(move |request| connection.clone().call(request).boxed())))
+        Ok(boxed(tower::service_fn(move |request| {
+            let connection = connection.clone();
+            async move {
+                if !connection.is_open() {
+                    return Err(ConnectError(connection.closed().await.into()).into());
+                }
+                connection.call(request).await
+            }
+            .boxed()
+        })))
     }
 
     pub(crate) fn channel(self) -> Channel {

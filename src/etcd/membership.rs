@@ -109,14 +109,15 @@ impl Etcd {
             // Each voter but the last gets half of the remaining time, so that one black hole leaves time for the others.
             let share = if n + 1 == voters.len() { left } else { left / 2 };
             // The guard has just probed the voter over this connection, and a new one would cost a TLS handshake.
-            let pooled = async { self.channels().get(self.dialer(), target)?.pin().await };
+            let pooled = async {
+                // Without certificates, a new member could not be probed.
+                self.dialer().tls(target)?;
+                self.channels().get(self.dialer(), target)?.pin().await
+            };
             let result = match self.verify_voter(pooled, target, share).await {
                 Ok(channel) => self.send(channel, target, change, &send).await,
                 Err(failure) => Err(failure),
             };
-            if result.as_ref().is_err_and(|failure| !matches!(failure, EtcdFailure::Refused(_))) {
-                self.channels().forget(&target.pod_uid);
-            }
             match &result {
                 Ok(_) => trace(change, target, &"done"),
                 Err(failure) => trace(change, target, failure),
@@ -188,14 +189,18 @@ impl Etcd {
         let call = Call { channel, target, limit: whole.saturating_sub(NETWORK_MARGIN).max(whole / 2) };
         let _sent = failpoints::before(change.effect).await;
         trace(change, target, &"sent");
+        let expires = Instant::now() + call.limit;
         let answer = timeout(whole, self.call(&call, send)).await;
         if failpoints::after(change.effect) {
             return Err(EtcdFailure::Ambiguous("failpoint: reply lost".into()));
         }
         let (responder, outcome) = match answer {
             Ok(Ok(answer)) => answer,
-            Ok(Err(failed)) => return Err(failed.into_failure()),
-            Err(_) => {
+            Ok(Err(failed)) if failed.is_answer() || Instant::now() < expires => {
+                return Err(failed.into_failure());
+            }
+            // The server resets the stream at its timeout.
+            Ok(Err(_)) | Err(_) => {
                 let expired = CallError::TimedOut { member: target.member.clone(), after: whole };
                 return Err(expired.into_failure());
             }

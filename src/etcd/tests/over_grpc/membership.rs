@@ -65,6 +65,16 @@ async fn an_open_answer_of_etcd_is_returned_at_once() {
 }
 
 #[tokio::test]
+async fn an_error_that_etcd_has_answered_keeps_the_connection() {
+    let fake = Fake::voter(1).await;
+    fake.answer("MemberAdd", Answer::Fail(tonic::Code::Unavailable, "etcdserver: request timed out"));
+    let (reader, mut writer) = etcd(None).into_ports();
+    writer.add_learner(&[fake.target()], &joiner()).await.unwrap_err();
+    assert!(reader.probe(&fake.target()).await.serves());
+    assert_eq!(fake.connections(), 1);
+}
+
+#[tokio::test]
 async fn a_refusal_is_the_clusters_and_is_not_put_to_another_voter() {
     let (first, second) = (Fake::voter(1).await, Fake::voter(2).await);
     first.answer("MemberAdd", Answer::Fail(Code::Unavailable, "etcdserver: unhealthy cluster"));

@@ -140,8 +140,6 @@ async fn certificates_are_asked_for_at_each_dial_and_a_lost_secret_ends_no_conne
     assert!(reader.probe(&fake.target()).await.serves(), "the renewed certificate was not used");
     *source.0.lock().unwrap() = None;
     assert!(reader.probe(&fake.target()).await.serves(), "a connection that works was given up");
-    writer.remove(&[fake.target()], MemberId(9)).await.unwrap();
-    reader.disconnect(&fake.target());
     let failure = writer.remove(&[fake.target()], MemberId(9)).await.unwrap_err();
     assert!(matches!(failure, EtcdFailure::Tls(_)), "{failure:?}");
 }
