@@ -30,7 +30,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     // that for a member that was down.
     let grows_first = !cures && awaits_growth(s, !permit.was_down());
     // The guard would refuse it, while its permit keeps the cure from the others.
-    let goes_later = awaits_successor(s, m);
+    let goes_later = !cures && awaits_successor(s, m);
     let waits = (edited || is_second || grows_first || goes_later)
         && stays_due
         && predates_spec(m, pod)
