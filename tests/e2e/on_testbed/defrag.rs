@@ -129,7 +129,12 @@ async fn a_cluster_full_of_history_cures_itself_without_a_retention_and_then_tak
 
     empty(&scene).await;
     counted_below(&scene, 2 << 20).await;
-    assert_eq!(complete(&scene, "default", Value::Null).await.defragmented, 3);
+    // It skips a member that the operator has just defragmented by itself.
+    complete(&scene, "default", Value::Null).await;
+    for voter in etcd::endpoints(&scene, "db", true).await.values() {
+        let said = etcd::etcdctl(&scene, voter, &["endpoint", "status"]).await.unwrap();
+        assert!(said[0]["Status"]["dbSize"].as_i64().unwrap() < 4 << 20, "{said}");
+    }
     scene.already_all("no member was restarted or replaced", |pods| uids(pods) == before).await;
     scene.finish().await;
 }
