@@ -153,6 +153,7 @@ tests:
   "serial::": [member-down]
   "serial::chart::": [outage]
   "serial::cloud::": [member-down, PeerUnreachable, PodUnschedulable]
+  serial::cloud::an_evacuated_member_stays_until_its_successor_has_a_node_and_holds_no_rollout_back: [outage]
   "serial::demo::": [lost-data, lost-volume]
   "serial::drain::": [member-down, PodUnschedulable]
   "serial::manifests::": [outage]
