@@ -63,6 +63,19 @@ async fn an_alarm_is_reported_after_one_heartbeat() {
     world.until("it is reported", secs(15), |w| w.available("c") == "NoSpaceAlarm").await;
 }
 
+// In some rounds, the probe of the monitored member sees the end before the heartbeat does.
+#[tokio::test(start_paused = true)]
+async fn the_end_of_an_alarm_is_reported_after_one_heartbeat() {
+    let world = idle(3).await;
+    for round in 0..40 {
+        world.at(|s| s.etcd.corrupt = Some(s.etcd.instances[0].members[1].id));
+        world.run_for(secs(100 + round)).await;
+        assert_eq!(world.degraded("c"), "CorruptAlarm");
+        world.at(|s| s.etcd.corrupt = None);
+        world.until("its end is reported", secs(15), |w| w.degraded("c") != "CorruptAlarm").await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_database_that_grows_is_reported_after_one_heartbeat() {
     let world = idle(1).await;

@@ -11,7 +11,7 @@ use super::{
     supervisor::SupervisorPart,
 };
 use crate::{
-    etcd::{Heartbeat, MemberStatus},
+    etcd::{Alarm, Heartbeat, MemberStatus},
     evidence::{placement, state::set_member_states, volume_drift::size_for},
     ids::{MemberId, Uid},
     kinds::defrag,
@@ -289,7 +289,13 @@ impl ClusterMemory {
     /// until the member's actor has probed it.
     pub fn is_outdated_by(&self, member: &Uid, first: Option<&MemberStatus>, heartbeat: &Heartbeat) -> bool {
         let before = self.members.get(member).map_or(first, |m| m.status());
+        // The member's own probe may have seen an alarm end, while the older probes of the others still show it.
+        let has_ended = |alarm: Alarm| {
+            !heartbeat.status.has_alarm(alarm)
+                && self.members.values().filter_map(|m| m.status()).any(|status| status.has_alarm(alarm))
+        };
         before.is_some_and(|before| before.differs(&heartbeat.status))
+            || [Alarm::NoSpace, Alarm::Corrupt].into_iter().any(has_ended)
             || self.guard.list.list().zip(heartbeat.list.as_ref()).is_some_and(|(before, now)| before != now)
     }
 
