@@ -758,6 +758,9 @@ fn even_a_forced_recovery_waits_and_says_why_until_the_revision_is_raised_or_the
     let again = report(&insisted).record.recovery.unwrap();
     assert_eq!((again.request.as_str(), again.phase), (LENIENT, Phase::Rewriting));
     assert_eq!(again.revision_not_raised.as_deref(), Some("no image"), "the next Pod has no agent");
+    insisted.cluster.recorded.recovery = Some(again);
+    let said = report(&insisted).progressing.message;
+    assert!(said.contains("not raised: no image. If etcd exits"), "between two Pods: {said}");
 
     s.members[0].pod = Presence::Present(rewritten(0));
     assert_eq!((why(&s), recorded(&s)), (None, Some(Phase::Returning)), "that attempt has raised it");

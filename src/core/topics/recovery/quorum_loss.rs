@@ -537,12 +537,18 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                     s.cluster.name
                 );
             }
-            let raises = pod.filter(|_| r.revision_not_raised.is_none()).map(|_| {
-                format!(". The member applies its log and raises the revision. If that lasts, see `kubectl logs {name}`")
-            });
+            let revision = match &r.revision_not_raised {
+                // A Pod without the agent is deleted as soon as its etcd exits, so only the record keeps etcd's error.
+                Some(why) => Some(format!(
+                    ". The revision is not raised: {why}. If etcd exits on this member's data, choose another member or restore a backup"
+                )),
+                None => pod.map(|_| {
+                    format!(". The member applies its log and raises the revision. If that lasts, see `kubectl logs {name}`")
+                }),
+            };
             format!(
                 "recovery from member {name}: it becomes the only member. It starts with --force-new-cluster, and neither clients nor other members can reach it{}",
-                pod.and_then(|pod| trouble(name, pod)).or(raises).unwrap_or_default()
+                pod.and_then(|pod| trouble(name, pod)).or(revision).unwrap_or_default()
             )
         }
         Phase::Returning => {
