@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use etcd_operator_api::EtcdCluster;
+use etcd_operator_api::{EtcdCluster, EtcdClusterStatus};
 use etcd_operator_core::{
     ids::Uid,
     observed::ObservedMember,
@@ -51,8 +51,11 @@ impl PartsCache {
 }
 
 pub(super) struct Parts {
-    /// A hash of [`essence`] and of the names of `secrets`. Every part depends on both fields.
-    basis: Option<u64>,
+    /// The [`version`] of the EtcdCluster that `essence` is from.
+    version: Option<u64>,
+    /// Hashes of [`essence`] and of the names of `secrets`. Every part depends on these three fields.
+    essence: Option<u64>,
+    secret_names: u64,
     secrets: Box<[SecretState]>,
     pub(super) tls: Arc<tls::Checked>,
     members: Box<[Arc<(MemberInputs, ObservedMember)>]>,
@@ -60,7 +63,7 @@ pub(super) struct Parts {
 
 #[derive(PartialEq)]
 struct MemberInputs {
-    /// A hash of the EtcdMember's UID and resourceVersion.
+    /// The [`version`] of the EtcdMember.
     version: Option<u64>,
     pod: Option<CacheEntry>,
     pvc: Option<CacheEntry>,
@@ -70,19 +73,23 @@ struct MemberInputs {
 impl Parts {
     /// Takes from `last` what was built from the same inputs.
     pub(super) fn new(cached: &CachedObjects, last: Option<&Self>) -> Self {
-        let cluster = cached.cluster.as_deref();
-        let json = cluster.and_then(|it| serde_json::to_vec(&(identity(it), &it.spec, &it.status)).ok());
-        let basis = json.map(|json| hash((json, Vec::from_iter(cached.secrets.keys()))));
+        let cluster = LazyCell::new(|| cached.cluster.as_deref().map(essence));
+        let cluster_version = cached.cluster.as_ref().and_then(|cluster| version(&cluster.metadata));
+        let essence = match last.filter(|last| last.version.is_some() && last.version == cluster_version) {
+            Some(last) => last.essence,
+            None => cluster.as_ref().and_then(|cluster| serde_json::to_vec(cluster).ok()).map(hash),
+        };
+        let secret_names = hash(Vec::from_iter(cached.secrets.keys()));
         let secrets: Box<[_]> = cached.secrets.values().cloned().collect();
         let last = last.filter(|last| {
-            basis.is_some() && last.basis == basis && last.secrets.iter().zip(&secrets).all(|(a, b)| a.is(b))
+            essence.is_some()
+                && (last.essence, last.secret_names) == (essence, secret_names)
+                && last.secrets.iter().zip(&secrets).all(|(a, b)| a.is(b))
         });
-        let cluster = LazyCell::new(|| cluster.map(essence));
         let get = |name: &str| cached.secret(name);
         let member = |member: &CachedMember| {
-            let ObjectMeta { uid, resource_version, .. } = &member.object.metadata;
             let inputs = MemberInputs {
-                version: resource_version.as_ref().map(|version| hash((uid, version))),
+                version: version(&member.object.metadata),
                 pod: member.pod.clone(),
                 pvc: member.pvc.clone(),
                 data_unknown: member.data_unknown,
@@ -93,7 +100,8 @@ impl Parts {
         };
         let check = || Arc::new(cluster.as_ref().map(|cluster| tls::check(cluster, get)).unwrap_or_default());
         let tls = last.map_or_else(check, |last| last.tls.clone());
-        Self { basis, secrets, tls, members: cached.members.iter().map(member).collect() }
+        let members = cached.members.iter().map(member).collect();
+        Self { version: cluster_version, essence, secret_names, secrets, tls, members }
     }
 
     pub(super) fn members(&self) -> Vec<ObservedMember> {
@@ -105,20 +113,23 @@ fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
-/// All that a part may read of the EtcdCluster.
-fn essence(cluster: &EtcdCluster) -> EtcdCluster {
-    EtcdCluster { metadata: identity(cluster), ..cluster.clone() }
+/// A hash of the object's UID and resourceVersion.
+fn version(object: &ObjectMeta) -> Option<u64> {
+    object.resource_version.as_ref().map(|version| hash((&object.uid, version)))
 }
 
-fn identity(cluster: &EtcdCluster) -> ObjectMeta {
-    let ObjectMeta { name, namespace, uid, deletion_timestamp, .. } = &cluster.metadata;
-    ObjectMeta {
-        name: name.clone(),
-        namespace: namespace.clone(),
-        uid: uid.clone(),
-        deletion_timestamp: deletion_timestamp.clone(),
-        ..ObjectMeta::default()
-    }
+/// All that a part may read of the EtcdCluster. Most writes of the status change only what is left out.
+fn essence(cluster: &EtcdCluster) -> EtcdCluster {
+    let ObjectMeta { name, namespace, uid, deletion_timestamp, .. } = cluster.metadata.clone();
+    let status = cluster.status.clone().map(|status| EtcdClusterStatus {
+        conditions: Vec::new(),
+        problem: None,
+        leader: None,
+        db_size_bytes: None,
+        ..status
+    });
+    let metadata = ObjectMeta { name, namespace, uid, deletion_timestamp, ..ObjectMeta::default() };
+    EtcdCluster { metadata, spec: cluster.spec.clone(), status }
 }
 
 pub(super) fn view_of_member(
@@ -161,8 +172,15 @@ mod tests {
         *,
     };
 
+    /// The next version of the EtcdCluster.
     fn cluster(cached: &mut CachedObjects) -> &mut EtcdCluster {
-        Arc::make_mut(cached.cluster.as_mut().unwrap())
+        let cluster = Arc::make_mut(cached.cluster.as_mut().unwrap());
+        cluster.metadata.resource_version.get_or_insert_default().push('1');
+        cluster
+    }
+
+    fn status(cached: &mut CachedObjects) -> &mut EtcdClusterStatus {
+        cluster(cached).status.as_mut().unwrap()
     }
 
     fn set_version(cached: &mut CachedObjects, version: Option<&str>) {
@@ -173,6 +191,7 @@ mod tests {
     fn rebuilt(change: fn(&mut CachedObjects)) -> (bool, bool) {
         let (cache, mut now) = (PartsCache::default(), cached());
         set_version(&mut now, Some("1"));
+        cluster(&mut now).status = Some(EtcdClusterStatus::default());
         let mut then = again(&now);
         change(&mut then);
         let [now, then] = [now, then].map(|cached| cache.of(&"uid".into(), &cached));
@@ -182,7 +201,8 @@ mod tests {
     #[test]
     fn a_part_is_built_again_exactly_when_one_of_its_inputs_has_changed() {
         let (none, member, both) = ((false, false), (false, true), (true, true));
-        assert_eq!(rebuilt(|s| cluster(s).metadata.resource_version = Some("2".into())), none);
+        assert_eq!(rebuilt(|s| cluster(s).metadata.generation = Some(2)), none);
+        assert_eq!(rebuilt(|s| status(s).leader = Some("m".into())), none);
         assert_eq!(rebuilt(|s| s.own.clear()), none);
         assert_eq!(rebuilt(|s| set_version(s, Some("2"))), member);
         assert_eq!(rebuilt(|s| set_version(s, None)), member);
@@ -194,7 +214,7 @@ mod tests {
         };
         assert_eq!(rebuilt(pvc), member);
         assert_eq!(rebuilt(|s| cluster(s).spec.replicas += 1), both);
-        assert_eq!(rebuilt(|s| cluster(s).status = Some(Default::default())), both);
+        assert_eq!(rebuilt(|s| status(s).ready_members = 2), both);
         assert_eq!(rebuilt(|s| s.cluster = None), both);
         assert_eq!(rebuilt(|s| s.secrets = [("s".into(), SecretState::Unknown)].into()), both);
         assert_eq!(rebuilt(|s| s.secrets = [("t".into(), SecretState::Absent)].into()), both);
