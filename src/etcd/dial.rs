@@ -305,6 +305,21 @@ mod tests {
         assert_eq!(endpoint.uri().to_string(), "http://[fd00::7]:2379/");
     }
 
+    #[tokio::test]
+    async fn a_pinned_channel_sends_nothing_once_its_connection_is_lost() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let target = Endpoint::new("a".into(), "uid".into(), address.ip(), "a", Expected::default());
+        let lazy = Dialer::default().lazy(&Endpoint { address, ..target }, None).unwrap();
+        let (pinned, connection) = (lazy.clone().pin().await.unwrap(), lazy.connection().await.unwrap());
+        drop(listener.accept().await.unwrap());
+        connection.closed().await;
+        let request = http::Request::new(tonic::body::Body::empty());
+        let error = tower::ServiceExt::oneshot(pinned, request).await.unwrap_err();
+        assert!(error.is::<ConnectError>(), "{error}");
+        assert!(listener.accept().now_or_never().is_none(), "it has dialled again");
+    }
+
     #[test]
     fn pings_are_as_rare_as_etcd_requires() {
         assert!(Deadlines::default().keep_alive >= Duration::from_secs(5));

@@ -92,7 +92,7 @@ async fn a_change_that_is_never_answered_is_ambiguous_at_its_deadline() {
     let (_, mut writer) = with(short(), None).into_ports();
     let start = Instant::now();
     let failure = writer.promote(&[first.target(), second.target()], MemberId(3)).await.unwrap_err();
-    assert!(matches!(failure, EtcdFailure::Ambiguous(_)), "{failure:?}");
+    assert!(matches!(&failure, EtcdFailure::Ambiguous(why) if why.contains("did not answer")), "{failure:?}");
     assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
     assert_eq!((first.count("MemberPromote"), second.connections()), (1, 0));
 }
