@@ -19,7 +19,8 @@ pub mod supervisor;
 use std::{future::Future, path::Path, time::Duration};
 
 use etcd_operator_core::time::timeouts;
-use kube::Client;
+use http::{Method, Request};
+use kube::{Client, client::Body};
 
 use crate::client::{
     connect::ApiServer,
@@ -78,7 +79,21 @@ pub(crate) fn limited(server: impl Into<ApiServer>) -> ApiServer {
 pub async fn client(server: &ApiServer, on_request: OnRequest) -> Result<Client, ConnectError> {
     let layer = tower::layer::layer_fn(|inner| Metered { inner, on_request: on_request.clone() });
     let retry_layer = tower::util::MapResultLayer::new(retry_after::into_status_error);
-    Ok(page_size::bounded(server.log_in().await?.with_layer(&layer).with_layer(&retry_layer).build()))
+    let timeout_layer = tower::util::MapRequestLayer::new(with_server_timeout);
+    let builder = server.log_in().await?.with_layer(&timeout_layer);
+    Ok(page_size::bounded(builder.with_layer(&layer).with_layer(&retry_layer).build()))
+}
+
+/// Makes the API server end a write after [`timeouts::API_CALL`]. It would go on for 34 s unless it sees the client disconnect,
+/// and a Pod could land behind a fence.
+fn with_server_timeout(mut request: Request<Body>) -> Request<Body> {
+    if request.method() != Method::GET {
+        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+        if let Ok(uri) = format!("{path}?{query}&timeout={}s", timeouts::API_CALL.as_secs()).parse() {
+            *request.uri_mut() = uri;
+        }
+    }
+    request
 }
 
 /// Makes one call with a timeout on its whole duration.
@@ -99,6 +114,18 @@ pub async fn deadline<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_write_carries_its_timeout_and_a_watch_does_not() {
+        for (method, uri, sent) in [
+            (Method::POST, "/api/v1/pods?", "/api/v1/pods?&timeout=10s"),
+            (Method::PATCH, "/api/v1/pods/a?&dryRun=All", "/api/v1/pods/a?&dryRun=All&timeout=10s"),
+            (Method::GET, "/api/v1/pods?&watch=true", "/api/v1/pods?&watch=true"),
+        ] {
+            let request = Request::builder().method(method).uri(uri).body(Body::empty()).unwrap();
+            assert_eq!(with_server_timeout(request).uri(), sent);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_without_a_response_times_out_and_a_write_is_then_ambiguous() {
