@@ -761,6 +761,8 @@ fn even_a_forced_recovery_waits_and_says_why_until_the_revision_is_raised_or_the
     insisted.cluster.recorded.recovery = Some(again);
     let said = report(&insisted).progressing.message;
     assert!(said.contains("not raised: no image. If etcd exits"), "between two Pods: {said}");
+    insisted.members[0].pod = Presence::Present(rewritten(0));
+    assert_eq!(why(&insisted), None, "a Pod from before that request has raised it");
 
     s.members[0].pod = Presence::Present(rewritten(0));
     assert_eq!((why(&s), recorded(&s)), (None, Some(Phase::Returning)), "that attempt has raised it");

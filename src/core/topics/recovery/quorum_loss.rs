@@ -143,9 +143,7 @@ fn is_slow(s: &ClusterSituation, since: Time) -> bool {
 /// If the old revision is allowed, the recovery waits only for a while, and then goes on without the step.
 fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
     let (recorded, may_skip) = (r.revision_not_raised.clone(), allows_old_revision(&r.request));
-    let Some(m) = s.member(&r.survivor).filter(|_| !(may_skip && recorded.is_some())) else {
-        return recorded;
-    };
+    let Some(m) = s.member(&r.survivor) else { return recorded };
     let counts = |since| !may_skip || is_slow(s, since);
     let cause = match m.pod.present() {
         None => m.refused.clone().filter(|_| counts(r.begun)),
@@ -157,7 +155,8 @@ fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
             None => None,
         },
     };
-    cause.or(recorded)
+    // The next Pod has no agent, so its cause would hide the first one.
+    if may_skip { recorded.or(cause) } else { cause.or(recorded) }
 }
 
 /// The cluster's part of a recovery: the other EtcdMembers are deleted before the flag is set.
