@@ -290,9 +290,11 @@ impl ClusterMemory {
     pub fn is_outdated_by(&self, member: &Uid, first: Option<&MemberStatus>, heartbeat: &Heartbeat) -> bool {
         let before = self.members.get(member).map_or(first, |m| m.status());
         // The member's own probe may have seen an alarm end, while the older probes of the others still show it.
+        let probe = |m: &ObservedMember| self.members.get(&m.member.uid)?.probe(&m.pod.present()?.uid, m);
         let has_ended = |alarm: Alarm| {
+            let mut probes = self.observed.iter().flat_map(|cluster| &cluster.members).filter_map(probe);
             !heartbeat.status.has_alarm(alarm)
-                && self.members.values().filter_map(|m| m.status()).any(|status| status.has_alarm(alarm))
+                && probes.any(|probe| probe.status().is_some_and(|status| status.has_alarm(alarm)))
         };
         before.is_some_and(|before| before.differs(&heartbeat.status))
             || [Alarm::NoSpace, Alarm::Corrupt].into_iter().any(has_ended)
