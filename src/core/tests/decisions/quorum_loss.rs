@@ -533,9 +533,10 @@ fn a_recovery_pod_that_ended_is_made_again_after_a_pause_and_only_on_the_recorde
     m.recovery = Some(RecoveryRole::ForcesNewCluster);
     m.facts.pod = Presence::Present(PodView { ended: true, ..recovery_pod(0) });
     assert!(matches!(decide_member(&m), MemberDecision::Act(MemberAction::DeletePod { .. })));
+    m.facts.failed_pods = FailedPods { pods: 1, until: NOW + Duration::from_secs(1) };
+    assert!(matches!(decide_member(&m), MemberDecision::Wait { .. }), "it stays during the backoff");
     m.facts.pod = Presence::Absent;
     m.facts.probe = unknown();
-    m.facts.failed_pods = FailedPods { pods: 1, until: NOW + Duration::from_secs(1) };
     assert!(matches!(decide_member(&m), MemberDecision::Wait { reason: Reason::PodEnded, .. }));
     m.facts.failed_pods = FailedPods::default();
     m.facts.pvc = Presence::Present(PvcView { uid: "another".into(), ..pvc(0) });

@@ -184,6 +184,9 @@ pub(crate) fn member(s: &MemberSituation) -> Option<MemberDecision> {
 }
 
 fn act_in_role(s: &MemberSituation, role: RecoveryRole) -> MemberDecision {
+    let until = s.facts.failed_pods.until;
+    let backs_off = s.now < until;
+    let backoff = MemberDecision::Wait { reason: Reason::PodEnded, again: until.since(s.now) };
     match &s.facts.pod {
         Presence::Unknown => wait(Reason::NotKnownYet),
         Presence::Present(pod) if !pod.ours => wait(Reason::ForeignObject),
@@ -196,6 +199,10 @@ fn act_in_role(s: &MemberSituation, role: RecoveryRole) -> MemberDecision {
         {
             wait(Reason::Recovering)
         }
+        // A Pod that has failed stays during the backoff, so that the status and its log show why.
+        Presence::Present(pod) if role == RecoveryRole::ForcesNewCluster && pod.is_recovery && backs_off => {
+            backoff
+        }
         Presence::Present(pod) => MemberDecision::Act(kill_pod(pod, Reason::Recovering)),
         Presence::Absent if role == RecoveryRole::Fenced => wait(Reason::Recovering),
         // Not left to the repair of metadata, which backs off, and fails as a whole if a user's label is refused.
@@ -203,9 +210,7 @@ fn act_in_role(s: &MemberSituation, role: RecoveryRole) -> MemberDecision {
             Some(pvc) => MemberDecision::Act(MemberAction::LeavePvcBehind { pvc_uid: pvc.uid.clone() }),
             None => wait(Reason::Recovering),
         },
-        Presence::Absent if s.now < s.facts.failed_pods.until => {
-            MemberDecision::Wait { reason: Reason::PodEnded, again: s.facts.failed_pods.until.since(s.now) }
-        }
+        Presence::Absent if backs_off => backoff,
         Presence::Absent => match (volume(s), instruction(&s.facts.member, true)) {
             (Ok(Some(pvc)), Some(instruction)) => {
                 MemberDecision::Act(MemberAction::CreateRecoveryPod { instruction, pvc_uid: pvc.uid.clone() })
@@ -537,7 +542,6 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 );
             }
             let revision = match &r.revision_not_raised {
-                // A Pod without the agent is deleted as soon as its etcd exits, so only the record keeps etcd's error.
                 Some(why) => Some(format!(
                     ". The revision is not raised: {why}. If etcd exits on this member's data, choose another member or restore a backup"
                 )),
