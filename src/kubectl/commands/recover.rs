@@ -6,6 +6,7 @@ use std::{fmt::Write as _, time::Duration};
 use etcd_operator_api::{EtcdCluster, EtcdMember, RecoveryPhase, StorageMedium, conditions, labels, names};
 use etcd_operator_core::{
     etcd::quorum,
+    reason::Reason,
     topics::recovery::quorum_loss::{ALLOW_OLD_REVISION, allows_old_revision},
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -19,6 +20,8 @@ use super::{
 };
 use crate::args::RecoverArgs;
 use crate::report::{ClusterReport, MemberReport, Role, Serves};
+
+const RESTART_WATCHERS: &str = "restart all clients that watch, or they may miss writes";
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -39,8 +42,9 @@ pub(super) async fn run(
     let claims = report.members.iter().map(|m| names::pvc(&m.name)).collect();
     // The command needs no right to list PVCs. Without it, any member may still have its volume.
     let claims = kubernetes.named::<PersistentVolumeClaim>(&report.namespace, &report.name, claims).await;
-    let gone = claims.map(|claims| without_volume(&observed.members, &claims)).unwrap_or_default();
-    screen.say(losses(&report, survivor, &gone))?;
+    let mut gone = claims.map(|claims| without_volume(&observed.members, &claims)).unwrap_or_default();
+    gone.extend(observed.members.iter().filter(|m| is_emptied(m)).map(|m| m.name_any()));
+    screen.say(losses(&report, survivor, &gone, args.allow_old_revision))?;
     if !args.yes {
         screen.confirm(&format!(
             "Recover {}/{} in context {} from {} alone?",
@@ -70,7 +74,14 @@ pub(super) async fn run(
     match handover::await_end(kubernetes, changes, args.limit.timeout, screen, step).await? {
         None => Ok(()),
         // A restore clears the record of the recovery, and the operator would then judge the request again.
-        Some(End::Done) => annotate(kubernetes, &cluster, labels::RECOVER_FROM, None).await.map(drop),
+        Some(End::Done) => {
+            annotate(kubernetes, &cluster, labels::RECOVER_FROM, None).await?;
+            let recovery = current(kubernetes, &cluster).await?.status_or_default().recovery;
+            if let Some(why) = recovery.and_then(|recovery| recovery.revision_not_raised) {
+                screen.say(format!("The revision was not raised: {why}. Now {RESTART_WATCHERS}"))?;
+            }
+            Ok(())
+        }
         Some(End::Blocked(why) | End::TimedOut(why)) => {
             Err(Failure::refused(format!("{why}\n{}", give_up(kubernetes, &cluster, &request).await?)))
         }
@@ -180,8 +191,14 @@ fn without_volume(members: &[EtcdMember], claims: &[PersistentVolumeClaim]) -> V
     gone.map(|m| m.name_any()).collect()
 }
 
-/// Explains which data a recovery loses. The members in `gone` have no volume.
-fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> String {
+/// Whether the operator has seen that the member's volume has no data.
+fn is_emptied(member: &EtcdMember) -> bool {
+    let conditions = member.status_or_default().conditions;
+    conditions.iter().any(|condition| condition.reason == Reason::DataDirectoryEmpty.as_str())
+}
+
+/// Explains which data a recovery loses. The members in `gone` have no data.
+fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String], allows_old: bool) -> String {
     let at = |m: &MemberReport| m.etcd.as_ref().map(|e| e.raft_index);
     let mut text = format!(
         "Recovery keeps only the data of {}. Whatever only the other members have is lost, which can include acknowledged \
@@ -195,7 +212,7 @@ fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> S
             }
             (Some(_), Some(_)) => "has no newer entries".to_owned(),
             (None, _) if gone.contains(&other.name) => {
-                "its volume is gone, with whatever only it had".to_owned()
+                "its data is gone, with whatever only it had".to_owned()
             }
             _ => "does not respond, so it may have newer entries".to_owned(),
         };
@@ -210,10 +227,14 @@ fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> S
         )
     } else {
         format!(
-            "\nA quorum needs {needed} of the {voters} voters, and too few have their volumes. Waiting does not bring it back."
+            "\nA quorum needs {needed} of the {voters} voters, and too few have their data. Waiting does not bring it back."
         )
     };
     text += "\nThe revision is raised and all history is compacted, so clients with watches must list everything again.";
+    if allows_old {
+        let _ =
+            write!(text, " If that step fails, the recovery goes on without it. Then {RESTART_WATCHERS}.");
+    }
     if report.members.iter().any(|m| m.serves == Serves::Unknown) {
         text += "\nSome Pods are Ready, and only this machine cannot reach them. The operator refuses to recover while they are Ready.";
     }
@@ -247,7 +268,10 @@ mod tests {
         let report = lost();
         assert_eq!(survivor(&report, None).unwrap().name, MEMBERS[2]);
         let chosen = survivor(&report, Some(MEMBERS[1])).unwrap();
-        let text = losses(&report, chosen, &[]);
+        let text = losses(&report, chosen, &[], false);
+        assert!(
+            !text.contains(RESTART_WATCHERS) && losses(&report, chosen, &[], true).contains(RESTART_WATCHERS)
+        );
         assert!(text.contains("db-aaaaa: does not respond"), "{text}");
         assert!(text.contains("db-ccccc: is ahead by 1 entries, which are lost"), "{text}");
         assert!(text.contains("If 2 of the 3 voters can come back"), "{text}");
@@ -261,10 +285,20 @@ mod tests {
         let gone = without_volume(&healthy().members, &claims);
         assert_eq!(gone, MEMBERS[..2]);
         let mut report = lost();
-        assert!(losses(&report, &report.members[2], &gone[..1]).contains("wait for them instead"));
+        assert!(losses(&report, &report.members[2], &gone[..1], false).contains("wait for them instead"));
         report.members[1].etcd = None;
-        let text = losses(&report, &report.members[2], &gone);
+        let text = losses(&report, &report.members[2], &gone, false);
         assert!(!text.contains("wait for") && !text.contains("may have newer"), "{text}");
+    }
+
+    #[test]
+    fn a_member_with_an_empty_data_directory_has_no_data() {
+        let mut member = healthy().members.remove(0);
+        assert!(!is_emptied(&member));
+        let ready = json!({"type": "Ready", "status": "False", "reason": "DataDirectoryEmpty", "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        member.status = serde_json::from_value(json!({"conditions": [ready]})).unwrap();
+        assert!(is_emptied(&member));
     }
 
     #[test]
