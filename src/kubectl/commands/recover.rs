@@ -6,7 +6,7 @@ use std::{fmt::Write as _, time::Duration};
 use etcd_operator_api::{EtcdCluster, EtcdMember, RecoveryPhase, StorageMedium, conditions, labels, names};
 use etcd_operator_core::{
     etcd::quorum,
-    reason::Reason,
+    termination_message::{Cause, cause},
     topics::recovery::quorum_loss::{ALLOW_OLD_REVISION, allows_old_revision},
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -191,10 +191,11 @@ fn without_volume(members: &[EtcdMember], claims: &[PersistentVolumeClaim]) -> V
     gone.map(|m| m.name_any()).collect()
 }
 
-/// Whether the operator has seen that the member's volume has no data.
+/// Whether the member's etcd exits because its data directory is empty.
 fn is_emptied(member: &EtcdMember) -> bool {
-    let conditions = member.status_or_default().conditions;
-    conditions.iter().any(|condition| condition.reason == Reason::DataDirectoryEmpty.as_str())
+    let status = member.status_or_default();
+    let ready = conditions::find(&status.conditions, conditions::READY);
+    ready.is_some_and(|ready| cause(&ready.message) == Cause::EmptyDataDirectory)
 }
 
 /// Explains which data a recovery loses. The members in `gone` have no data.
@@ -295,8 +296,8 @@ mod tests {
     fn a_member_with_an_empty_data_directory_has_no_data() {
         let mut member = healthy().members.remove(0);
         assert!(!is_emptied(&member));
-        let ready = json!({"type": "Ready", "status": "False", "reason": "DataDirectoryEmpty", "message": "",
-            "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        let ready = json!({"type": "Ready", "status": "False", "reason": "PodCrashLooping",
+            "message": "discovery failed: cannot fetch cluster info from peer urls", "lastTransitionTime": "2026-01-01T00:00:00Z"});
         member.status = serde_json::from_value(json!({"conditions": [ready]})).unwrap();
         assert!(is_emptied(&member));
     }
