@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_operator_core::{
     cluster::RESYNC_INTERVAL,
     reconcile::earliest,
+    record::Recovery,
     situation::ClusterSituation,
     time::Time,
     topics::{
@@ -27,17 +28,22 @@ fn has_members(s: &ClusterSituation) -> bool {
     s.cluster.recorded.cluster_id.is_some() && !is_paused(s)
 }
 
-/// The requeue delay while the cluster has members and no list, or a list that halts it.
+/// The requeue delay while the cluster has members and no list, or a list that it waits to see change.
 pub(super) fn awaited(s: &ClusterSituation) -> Option<Duration> {
-    let delay = s.list.list().map_or(Some(SOON), |_| awaits_member_removal(s).then_some(WHILE_HALTED));
+    // A recovery or a restore changes the membership without the guard, and the last list may be from before the outage.
+    let is_recovering = s.cluster.recorded.recovery.as_ref().is_some_and(Recovery::is_under_way);
+    let delay = if s.list.list().is_none() || is_recovering || is_fencing(s) {
+        Some(SOON)
+    } else {
+        awaits_member_removal(s).then_some(WHILE_HALTED)
+    };
     delay.filter(|_| has_members(s))
 }
 
 impl ListRefresh {
-    /// Asks every second while a restore is fencing the members, as often as the list is [`awaited`], or else at each resync.
-    /// While the cluster is idle, the heartbeats read the list.
+    /// Asks as often as the list is [`awaited`], or else at each resync. While the cluster is idle, the heartbeats read the list.
     pub(super) fn step(&mut self, children: &Children, s: &ClusterSituation, is_idle: bool) {
-        let every = if is_fencing(s) { SOON } else { awaited(s).unwrap_or(RESYNC_INTERVAL) };
+        let every = awaited(s).unwrap_or(RESYNC_INTERVAL);
         let is_due = self.requested_at.is_none_or(|at| !is_idle && s.now.since(at) >= earliest(every));
         if is_due && has_members(s) {
             self.requested_at = Some(s.now);

@@ -482,3 +482,32 @@ fn the_member_that_differs_is_deleted_and_the_alarm_disarmed() {
         },
     );
 }
+
+// The guard has read the member list just before the loss, and nothing signals that the list is outdated.
+#[test]
+fn a_recovery_that_is_requested_right_after_the_loss_ends_when_its_survivor_serves() {
+    let world = start(json!({}));
+    let after = world.after(async |api| {
+        let path = format!("{}/db", collection("etcdclusters"));
+        let until = async |field: &str, value: Value, limit: Duration| {
+            let began = Instant::now();
+            while api.objects()[&path]["status"].pointer(field) != Some(&value) {
+                assert!(began.elapsed() < limit, "{field} is not {value} within {limit:?}");
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let mut members = world.shared.lock().etcd.instances[0].members.clone();
+        // A heartbeat with another size makes the guard read the list.
+        let size = 50 << 20;
+        world.shared.lock().etcd.sizes.extend(members.iter().map(|member| (member.id, (size, size))));
+        until("/dbSizeBytes", json!(size), LIMIT).await;
+        let survivor = members.remove(0).name;
+        world.shared.lock().held.extend(members.into_iter().map(|member| member.name));
+        world.shared.news.notify_one();
+        until("/readyMembers", json!(0), LIMIT).await;
+        annotate(api, labels::RECOVER_FROM, &format!("{survivor} force")).await;
+        until("/recovery/phase", json!("Returning"), LIMIT).await;
+        until("/recovery/phase", json!("Recovered"), IN_TIME).await;
+    });
+    assert!(after.is_ready(), "{}", after.conditions());
+}
