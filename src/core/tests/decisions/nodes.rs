@@ -260,8 +260,11 @@ fn a_member_shuts_down_before_its_removal_only_if_it_can_be_spared_and_could_ret
         (method("abcd", |_| ()), method("abcd", |s| s.pdb_refuses = true)),
         (Shutdown::Evict, Shutdown::Wait)
     );
+    let of_three = |s: &mut ClusterSituation| s.pdb = PdbState::Present { min_available: 2, right: true };
+    assert_eq!(method("abcd", of_three), Shutdown::Wait, "the PDB has yet to rise for the successor");
     let skipped = [
         method("ab", |_| ()),
+        method("ab", |s| s.pdb = PdbState::Present { min_available: 1, right: true }),
         method("aBcd", |_| ()),
         method("abcd", |s| s.members[1].member.memory = true),
         method("abcd", |s| pvc_of(&mut s.members[1]).deleting = true),
@@ -271,7 +274,7 @@ fn a_member_shuts_down_before_its_removal_only_if_it_can_be_spared_and_could_ret
             (s.members[2].member.blueprint, s.members[2].serving_since) = (target(s), Some(s.now));
         }),
     ];
-    assert_eq!(skipped, [Shutdown::Skip; 6]);
+    assert_eq!(skipped, [Shutdown::Skip; 7]);
 }
 
 #[test]

@@ -79,12 +79,17 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     (!right).then_some(ClusterDecision::Act(ClusterAction::PutPdb { min_available: minimum, blocks }))
 }
 
-/// Whether the operator's PDB allows an eviction once all voters are Ready.
+/// Whether the operator's PDB allows an eviction once it covers all voters, and they are Ready.
 pub(crate) fn can_spare_one(s: &ClusterSituation) -> bool {
     let (voters, PdbState::Present { min_available, right: true }) = (s.voters().count(), s.pdb) else {
         return false;
     };
-    (quorum(voters)..voters).contains(&min_available) && hidden_weakness(s).is_none()
+    min_available.max(quorum(voters)) < voters && hidden_weakness(s).is_none()
+}
+
+/// Whether `minAvailable` has yet to rise for a new voter.
+pub(crate) fn is_below_quorum(s: &ClusterSituation) -> bool {
+    matches!(s.pdb, PdbState::Present { min_available, .. } if min_available < quorum(s.voters().count()))
 }
 
 /// Whether the operator's PDB may allow an eviction.

@@ -23,9 +23,11 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> Shutdown {
     let is_early = s.voters().filter_map(|m| m.serving_since).chain(m.member.deleting).any(is_recent);
     // Until its removal it still counts for the quorum, which must not depend on settings that may yet fail.
     let is_needed = s.voters().any(|m| health::is_young(s, m, s.cluster.min_ready));
+    // Its successor may serve before the PDB has followed the promotion.
+    let is_rising = pdb::is_below_quorum(s);
     if is_needed || !(can_return && is_early && pdb::can_spare_one(s)) {
         Shutdown::Skip
-    } else if pod.deleting || pdb::refuses_eviction(s, m) {
+    } else if is_rising || pod.deleting || pdb::refuses_eviction(s, m) {
         Shutdown::Wait
     } else {
         Shutdown::Evict
