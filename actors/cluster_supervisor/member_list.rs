@@ -5,12 +5,9 @@ use std::time::Duration;
 use etcd_operator_core::{
     cluster::RESYNC_INTERVAL,
     reconcile::earliest,
-    record::Recovery,
     situation::ClusterSituation,
     time::Time,
-    topics::{
-        halt::awaits_member_removal, membership::pause::is_paused, recovery::restore_in_place::is_fencing,
-    },
+    topics::{halt::awaits_member_removal, membership::pause::is_paused},
 };
 
 use crate::{children::Children, messages::GuardMsg};
@@ -30,9 +27,8 @@ fn has_members(s: &ClusterSituation) -> bool {
 
 /// The requeue delay while the cluster has members and no list, or a list that it waits to see change.
 pub(super) fn awaited(s: &ClusterSituation) -> Option<Duration> {
-    // A recovery or a restore changes the membership without the guard, and the last list may be from before the outage.
-    let is_recovering = s.cluster.recorded.recovery.as_ref().is_some_and(Recovery::is_under_way);
-    let delay = if s.list.list().is_none() || is_recovering || is_fencing(s) {
+    // If no voter serves, the list may be from before an outage, which a recovery or a restore ends without the guard.
+    let delay = if s.list.list().is_none() || s.serving() == 0 {
         Some(SOON)
     } else {
         awaits_member_removal(s).then_some(WHILE_HALTED)
