@@ -44,8 +44,8 @@ pub struct MemberInput {
     pub endpoint: Option<Endpoint>,
     /// See [`ClusterMemory::signals`].
     pub signals: u64,
-    /// A hash of what calls for a new probe when it changes: the member's own Pod, whether each other Pod is up, and the
-    /// signals. A Pod that goes may take the quorum with it.
+    /// A hash of what calls for a new probe when it changes: whether each Pod is up, whether the member's own etcd runs, and
+    /// the signals. A Pod that goes may take the quorum with it.
     pub probe_triggers: u64,
     /// The probe interval, if the cluster is idle.
     pub idle_interval: Option<Duration>,
@@ -110,7 +110,7 @@ impl MemberInput {
     /// A hash of the objects and the member list, for which a member may wait.
     pub(super) fn hash_of_objects(&self) -> u64 {
         let (s, mut hasher) = (&self.situation, DefaultHasher::new());
-        (&self.resource_version, self.probe_triggers, &s.facts.pvc, &s.list).hash(&mut hasher);
+        (&self.resource_version, self.probe_triggers, &s.facts.pod, &s.facts.pvc, &s.list).hash(&mut hasher);
         hasher.finish()
     }
 
@@ -130,10 +130,13 @@ impl MemberInput {
 fn probe_triggers(cached: &ObservedCluster, member: &Uid, signals: u64) -> u64 {
     let mut hasher = DefaultHasher::new();
     signals.hash(&mut hasher);
-    for m in &cached.members {
-        match m.member.uid == *member {
-            true => m.pod.hash(&mut hasher),
-            false => m.pod.present().map(|pod| (pod.ready, pod.deleting, pod.restarts)).hash(&mut hasher),
+    for (m, pod) in cached.members.iter().filter_map(|m| Some((m, m.pod.present()?))) {
+        if m.member.uid == *member {
+            (pod.ip, pod.running, pod.ended).hash(&mut hasher);
+        }
+        // A new Pod changes nothing for the others until it is Ready.
+        if pod.ready || pod.gated || pod.deleting || pod.restarts > 0 {
+            (&pod.uid, pod.ready, pod.gated, pod.deleting, pod.restarts).hash(&mut hasher);
         }
     }
     hasher.finish()

@@ -120,7 +120,7 @@ fn version(object: &ObjectMeta) -> Option<u64> {
 
 /// All that a part may read of the EtcdCluster. Most writes of the status change only what is left out.
 fn essence(cluster: &EtcdCluster) -> EtcdCluster {
-    let ObjectMeta { name, namespace, uid, deletion_timestamp, .. } = cluster.metadata.clone();
+    let meta = &cluster.metadata;
     let status = cluster.status.clone().map(|status| EtcdClusterStatus {
         conditions: Vec::new(),
         problem: None,
@@ -128,7 +128,13 @@ fn essence(cluster: &EtcdCluster) -> EtcdCluster {
         db_size_bytes: None,
         ..status
     });
-    let metadata = ObjectMeta { name, namespace, uid, deletion_timestamp, ..ObjectMeta::default() };
+    let metadata = ObjectMeta {
+        name: meta.name.clone(),
+        namespace: meta.namespace.clone(),
+        uid: meta.uid.clone(),
+        deletion_timestamp: meta.deletion_timestamp.clone(),
+        ..ObjectMeta::default()
+    };
     EtcdCluster { metadata, spec: cluster.spec.clone(), status }
 }
 

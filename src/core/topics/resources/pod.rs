@@ -143,7 +143,7 @@ pub(crate) fn wait_for_start(s: &MemberSituation) -> Option<MemberDecision> {
         // The Pod watch triggers the next reconcile.
         return Some(wait(pod.trouble.as_ref().map_or(Reason::MemberNotStarted, PodFailure::reason)));
     }
-    (!s.is_formed()).then(|| wait_soon(Reason::WaitingForSeed))
+    (!s.is_formed()).then(|| wait(Reason::WaitingForSeed))
 }
 
 /// Waits until the member is a serving voter with the voter label.
