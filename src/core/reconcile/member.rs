@@ -82,6 +82,8 @@ pub struct MemberReconciler {
     /// Repairs of `additionalMetadata` have their own backoff, and delay nothing else.
     metadata_refusal: Refusal,
     drift_repairs: DriftRepairs,
+    /// The time until a repair that the last input needs is due. No event marks that moment.
+    repairs_in: Option<Duration>,
     pace: Pace,
     /// The [`MemberInput::hash_of_objects`] of the last reconcile.
     objects: u64,
@@ -111,6 +113,7 @@ impl MemberReconciler {
             is_refusal_reported: false,
             metadata_refusal: Refusal::default(),
             drift_repairs: DriftRepairs::default(),
+            repairs_in: None,
             pace: Pace::default(),
             objects: 0,
             request: None,
@@ -214,6 +217,7 @@ impl MemberReconciler {
             self.has_news = true;
         }
         self.is_awaited = s.awaited;
+        self.repairs_in = self.drift_repairs.due_in(&s.facts.metadata_drift, now);
         self.complete(s, now);
     }
 
@@ -259,6 +263,7 @@ impl MemberReconciler {
         };
         self.writes.write(Write::Conditions);
         let trouble = member_trouble(&s.facts, reason);
+        let requeue = requeue.into_iter().chain(self.repairs_in).min();
         Step { command: Some(MemberCommand::WriteStatus { record: None, trouble }), requeue }
     }
 

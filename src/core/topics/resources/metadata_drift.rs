@@ -37,6 +37,12 @@ impl DriftRepairs {
         self.0.iter().all(|known| known.entry != *entry || now >= known.not_before)
     }
 
+    /// The time until the first of these entries that is not due may be repaired.
+    pub fn due_in(&self, entries: &[MetadataDrift], now: Time) -> Option<Duration> {
+        let waiting = self.0.iter().filter(|known| now < known.not_before && entries.contains(&known.entry));
+        waiting.map(|known| known.not_before.since(now)).min()
+    }
+
     /// Records that the repair of these entries of `object` begins.
     pub fn begin(&mut self, object: Owned, due: &[MetadataDrift], now: Time) {
         self.0.retain_mut(|known| {
