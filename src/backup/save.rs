@@ -75,8 +75,8 @@ async fn copy(database: &mut Database, upload: &mut Upload<'_>) -> Result<(u64, 
     let mut check = IntegrityCheck::default();
     let broken = |failure| Failure::Transient(format!("etcd did not send its whole database: {failure}"));
     while let Some(chunk) = database.next().await.map_err(broken)? {
-        check.update(&chunk);
-        upload.write(&chunk).await?;
+        check.update(chunk.as_ref());
+        upload.write(chunk.as_ref()).await?;
     }
     check
         .finish()

@@ -67,12 +67,21 @@ impl Database {
     ///
     /// # Errors
     /// If the member exits, or sends nothing for a minute.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, EtcdFailure> {
+    pub async fn next(&mut self) -> Result<Option<impl AsRef<[u8]> + use<>>, EtcdFailure> {
         match tokio::time::timeout(STREAM_IDLE_TIMEOUT, self.stream.message()).await {
-            Ok(Ok(piece)) => Ok(piece.map(|piece| piece.blob().to_vec())),
+            Ok(Ok(piece)) => Ok(piece.map(Chunk)),
             Ok(Err(error)) => Err(classify::classify(&error)),
             Err(_) => Err(EtcdFailure::Ambiguous(format!("member {} stopped sending data", self.member))),
         }
+    }
+}
+
+/// etcd-client only lends the bytes of a response.
+struct Chunk(etcd_client::SnapshotResponse);
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        self.0.blob()
     }
 }
 

@@ -119,7 +119,7 @@ impl Location for Bucket {
         });
         let upload = upload.await.map_err(|error| self.failure("write", &error))?;
         let upload = WriteMultipart::new_with_chunk_size(upload, PART);
-        Ok(Box::new(Upload { upload, object: self.object().clone() }))
+        Ok(Box::new(Upload { upload, filled: 0, object: self.object().clone() }))
     }
 
     async fn delete(&self, _: &str) -> Result<(), Failure> {
@@ -136,22 +136,28 @@ impl Location for Bucket {
 
 struct Upload {
     upload: WriteMultipart,
+    /// Bytes in the part that is being filled.
+    filled: usize,
     object: Object,
 }
 
 #[async_trait]
 impl Sink for Upload {
     async fn write(&mut self, chunk: Vec<u8>) -> Result<(), Failure> {
-        let room = self.upload.wait_for_capacity(PARTS).await;
-        room.map_err(|error| {
-            Failure::Transient(format!("cannot write {}: {}", self.object.uri, with_cause(&error)))
-        })?;
+        self.filled += chunk.len();
+        // Only a full part waits, so that the next one is ready when the store has taken one.
+        if self.filled >= PART {
+            self.filled %= PART;
+            self.upload.wait_for_capacity(PARTS).await.map_err(|error| {
+                Failure::Transient(format!("cannot write {}: {}", self.object.uri, with_cause(&error)))
+            })?;
+        }
         self.upload.put(chunk.into());
         Ok(())
     }
 
     async fn finish(self: Box<Self>, _: &str) -> Result<(), Failure> {
-        let Self { upload, object: Object { uri, file, store, uploads } } = *self;
+        let Self { upload, object: Object { uri, file, store, uploads }, .. } = *self;
         if uploads.is_none() && store.head(&file).await.is_ok() {
             let _ = upload.abort().await;
             return Err(created_meanwhile(uri));
