@@ -14,6 +14,7 @@ use object_store::{
     aws::{AwsAuthorizer, AwsCredentialProvider},
     client::{HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
 };
+use ring::digest::{Context, SHA256};
 
 #[derive(Debug)]
 pub(super) struct ContentMd5 {
@@ -42,17 +43,23 @@ impl HttpService for ContentMd5 {
                 return answer;
             }
         }
-        let body = request.body().clone().collect().await?.to_bytes();
-        let md5 = HeaderValue::try_from(STANDARD.encode(Md5::digest(&body))).map_err(failed)?;
-        request.headers_mut().insert("content-md5", md5);
-        *request.body_mut() = body.into();
-        // The header must be signed.
-        let credential = self.credentials.get_credential().await.map_err(failed)?;
         let is_unsigned =
             request.headers().get("x-amz-content-sha256").is_some_and(|it| it == "UNSIGNED-PAYLOAD");
+        // Frame by frame, because a copy of each part would double the memory of an upload.
+        let (mut body, mut md5) = (request.body().clone(), Md5::new());
+        let mut sha256 = (!is_unsigned).then(|| Context::new(&SHA256));
+        while let Some(frame) = body.frame().await {
+            let data = frame?.into_data().unwrap_or_default();
+            md5.update(&data);
+            sha256.iter_mut().for_each(|hash| hash.update(&data));
+        }
+        let md5 = HeaderValue::try_from(STANDARD.encode(md5.finalize())).map_err(failed)?;
+        request.headers_mut().insert("content-md5", md5);
+        // The header must be signed.
+        let credential = self.credentials.get_credential().await.map_err(failed)?;
         AwsAuthorizer::new(&credential, "s3", &self.region)
             .with_sign_payload(!is_unsigned)
-            .try_authorize(&mut request, None)
+            .try_authorize(&mut request, sha256.map(Context::finish).as_ref().map(AsRef::as_ref))
             .map_err(failed)?;
         self.client.execute(request).await
     }
