@@ -203,7 +203,7 @@ fn roll_back_a_cure(w: &mut World) -> M {
 fn a_restored_members_pod_loses_its_annotations() {
     converges(
         RESTORES.start,
-        177,
+        241,
         &[|at| {
             at.restore() == Some((RestoreStage::Starting, true))
                 && at.process().is_none()
@@ -334,7 +334,7 @@ fn a_restore_fences_members_whose_restart_is_permitted() {
 fn the_operator_restarts_during_a_crash_loop() {
     converges(
         EDITS.start,
-        25,
+        33,
         &[|at| {
             let crashes = at.pod().and_then(|pod| pod.killed).map_or(0, |(_, times)| times);
             matches!(at.event, Event::OperatorStarted)
