@@ -114,6 +114,7 @@ fn no_member_of_a_settled_cluster_restarts_before_an_edit() {
         "e0040595/clients",
         "732be9be/jwt",
         "732be9be/restored",
+        "ff226816/revoked",
     ] {
         let mut world = open(sample);
         assert_eq!((disruptions(&mut world), progressing(&world)), (vec![], "Reconciled".into()), "{sample}");
@@ -129,6 +130,25 @@ fn a_paused_cluster_wakes_on_its_volume() {
     world.edit(&json!({"replicas": 1}));
     let done = world.run();
     assert!(done.contains(&"WakeMember") && done.contains(&"CreatePod"), "{done:?}");
+}
+
+#[test]
+fn parked_members_all_wake_on_their_volumes() {
+    let mut world = open("ff226816/parked");
+    assert_eq!(disruptions(&mut world), [""; 0]);
+    world.edit(&json!({"replicas": 3}));
+    let done = world.run();
+    assert_eq!(done.iter().filter(|name| **name == "CreatePod").count(), 3, "{done:?}");
+    assert_eq!(world.all("PersistentVolumeClaim").len(), 3);
+}
+
+#[test]
+fn a_removed_client_stays_revoked() {
+    let mut world = open("ff226816/revoked");
+    disruptions(&mut world);
+    let crl = world.view().cluster.present().unwrap().tls.crl.clone().unwrap();
+    let revoked = crl.published().unwrap().iter().filter(|one| one.revoked.is_some());
+    assert_eq!(Vec::from_iter(revoked.map(|one| one.client.as_str())), ["gone"]);
 }
 
 #[test]

@@ -34,10 +34,11 @@ use crate::{
 };
 
 /// Actions that leave every container running. Any other is not carried out, and ends a run.
-pub(super) const HARMLESS: [&str; 8] = [
+pub(super) const HARMLESS: [&str; 9] = [
     "PatchPod",
     "PutBudget",
     "PutCertificates",
+    "PutClientSecret",
     "PutCrl",
     "Record",
     "RepairObject",

@@ -3,7 +3,7 @@
 use super::*;
 use crate::agent::{
     server::version,
-    support::{restores, shell, volume},
+    support::{agent, restores, shell, volume},
 };
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
@@ -63,4 +63,29 @@ async fn a_chain_with_a_marker_and_optional_fields_is_restored_to_its_end() {
     let place = with(with(volume(&folder.0, ""), "RESTORE_TARGET", "latest"), "ETCD_USERNAME", "root");
     let said = restores(&place).unwrap();
     assert!(said.starts_with("revision 1005 "), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recorded_spec_keeps_its_data_from_a_cluster_without_mtls() {
+    let place = volume(FIXTURES.as_ref(), "stored/ff226816/backups/one.db.zst");
+    let refusal = restores(&with(place.clone(), "RESTORE_CLIENT_TLS", "None")).unwrap_err();
+    assert!(refusal.contains("allowPlaintext"), "{refusal}");
+    restores(&with(place, "RESTORE_CLIENT_TLS", "Mutual")).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_undo_ends_and_keeps_a_later_write() {
+    let sample = format!("{FIXTURES}/stored/ff226816/undo");
+    let server = restored(version("3.6"), &volume(sample.as_ref(), "interrupted.db.zst"), "").await.unwrap();
+    // The progress names its source by this path.
+    let (place, scratch) = (volume("/proc/self/cwd".as_ref(), "before.db.zst"), Folder::new());
+    let in_sample = format!("/usr/bin/env --chdir='{sample}'");
+    let own =
+        [("UNDER", &*in_sample), ("EXISTING_KEYS", "Replace"), ("SCRATCH_DIR", scratch.0.to_str().unwrap())];
+    let output = agent("restore-prefix", &[undo::request(&server, &place, 1, "/a/", &own)]);
+    assert!(output.status.success(), "{output:?}");
+    let mut all = read(&server.raw().await, 0).await.unwrap();
+    all.retain(|pair| pair.0.starts_with(b"/a/"));
+    assert_eq!(all.pop().unwrap().1, b"meanwhile");
+    assert_eq!(all.iter().filter(|pair| pair.1 == b"v").count(), 499);
 }

@@ -127,7 +127,13 @@ async fn count_events(client: &mut Client, after: i64) -> usize {
 }
 
 /// The settings of the restore with this number.
-fn request(server: &Server, place: &Env, number: u64, prefix: &str, own: &[(&'static str, &str)]) -> Env {
+pub(super) fn request(
+    server: &Server,
+    place: &Env,
+    number: u64,
+    prefix: &str,
+    own: &[(&'static str, &str)],
+) -> Env {
     let all = [
         ("ETCD_ENDPOINTS", &*format!("http://{}", server.client)),
         ("RESTORE_UID", &number.to_string()),
