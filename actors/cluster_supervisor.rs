@@ -29,7 +29,7 @@ use etcd_operator_core::{
     memory::{ClusterMemory, idle},
     reconcile::{MemberReport, REQUEUE_WHILE_FAILING},
     situation::ClusterSituation,
-    status::{Report, report_and_metrics},
+    status::report_and_metrics,
     time::timeouts::GUARD_STOP,
     topics::recovery::restore_in_place::is_fencing,
     view::Presence,
@@ -119,7 +119,7 @@ impl SupervisorState {
         let delays = [
             self.monitor.step(scope, s, &view.cached),
             self.users.step(scope, s),
-            self.status.step(scope, s, &Report { users: self.users.condition(s), ..report.clone() }, gauges),
+            self.status.step(scope, s, &self.users.complete(s, &report), gauges),
             self.actions.step(scope, s, &view.cached),
             self.maintenance.step(scope, &self.children, s, view),
             member_list::awaited(s),

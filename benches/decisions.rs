@@ -281,6 +281,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
                 auth_pending: false,
                 password_only: Vec::new(),
                 client_certificates: Vec::new(),
+                revoked_pods: Default::default(),
                 clients: Vec::new(),
                 recovery: None,
                 refused_recovery: None,

@@ -52,7 +52,8 @@ impl Actions {
         }
         // A repair of metadata is retried without an event.
         let drifts = (!cached.metadata_drift.is_empty()).then_some(RESYNC_INTERVAL);
-        [step.requeue, drifts, counts_for].into_iter().flatten().min()
+        let repairs = scope.memory.drift_repairs().due_in(&cached.metadata_drift, s.now);
+        [step.requeue, drifts, repairs, counts_for].into_iter().flatten().min()
     }
 
     /// The step for an EtcdCluster that is missing from the cache.
@@ -81,7 +82,7 @@ impl Actions {
         }
         let name = self.reconciler.member_name(&action, s, || (context.names)(&key.name));
         let effect = match action.clone() {
-            ClusterAction::SetPassword(password) => etcd_actions::set_password(scope, password),
+            ClusterAction::SetPassword(password) => etcd_actions::set_password(scope, password, s),
             ClusterAction::PadLog { .. } => etcd_actions::pad_log(scope),
             ClusterAction::Downgrade(call) => etcd_actions::downgrade(scope, call, s),
             ClusterAction::KeepPasswords(keep) => context.writes.keep_passwords(key, keep, root.accepted()),

@@ -15,14 +15,17 @@ use etcd_operator_kubernetes::ports::ActionFuture;
 
 use super::scope::Scope;
 
-pub(super) fn set_password(scope: &Scope, password: PasswordId) -> ActionFuture {
+pub(super) fn set_password(scope: &Scope, password: PasswordId, s: &ClusterSituation) -> ActionFuture {
+    let has_clients = !s.cluster.recorded.auth_pending;
     let (root, context) = (scope.root.clone(), scope.context.clone());
     Box::pin(async move {
         let may_write = || context.may_change_etcd();
         if !may_write() {
             return Err(ApiFailure::NotOwner);
         }
-        let Err(failure) = root.set_password(password, &may_write).await else { return Ok(Outcome::Done) };
+        let Err(failure) = root.set_password(password, has_clients, &may_write).await else {
+            return Ok(Outcome::Done);
+        };
         tracing::warn!(%failure, "cannot set the password of etcd's user root. Trying again");
         Ok(Outcome::Outdated)
     })

@@ -5,9 +5,9 @@ use std::time::Duration;
 use etcd_operator_core::{
     accounts::EtcdAccounts,
     cluster::RESYNC_INTERVAL,
-    condition::Condition,
     etcd::EtcdFailure,
     situation::ClusterSituation,
+    status::Report,
     time::Time,
     topics::auth::users::{UsersMemory, UsersStep},
 };
@@ -47,9 +47,11 @@ impl Users {
         self.0.ended(result, now);
     }
 
-    /// The condition UsersReady.
-    pub(super) fn condition(&self, s: &ClusterSituation) -> Option<Condition> {
-        self.0.condition(s)
+    /// The report with the condition UsersReady, and with the Pods that must restart for a revoked permission.
+    pub(super) fn complete(&self, s: &ClusterSituation, report: &Report) -> Report {
+        let mut report = report.clone();
+        (report.users, report.record.revoked_pods) = (self.0.condition(s), self.0.revoked_pods(s));
+        report
     }
 
     /// When the next read or retry is due.

@@ -180,7 +180,7 @@ impl RootAccess for Etcd {
         None
     }
 
-    unused! { set_password(PasswordId, MayWrite<'a>) -> Answer<'a, ()>; }
+    unused! { set_password(PasswordId, bool, MayWrite<'a>) -> Answer<'a, ()>; }
 }
 
 struct Unused;

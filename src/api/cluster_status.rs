@@ -164,6 +164,10 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mtls_acknowledgement: Option<String>,
 
+    /// UIDs of the Pods that must restart, because they may serve a watch whose permission was taken away.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked_pods: Vec<String>,
+
     /// When the change in progress is reported as stuck. Absent when nothing is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress_deadline: Option<Time>,
@@ -316,9 +320,9 @@ pub struct TlsPass {
 /// Whether a user has acknowledged that mTLS was removed.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MtlsRemovalStatus {
-    /// The condition SpecWarnings reports MutualTlsRemoved.
+    /// Members keep mTLS, and the condition SpecWarnings reports MutualTlsRemoved.
     Unacknowledged,
-    /// The warning has ended.
+    /// Members restart without mTLS.
     Acknowledged,
 }
 

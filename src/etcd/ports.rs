@@ -189,9 +189,11 @@ pub trait RootAccess: Send + Sync {
     fn accepted(&self) -> Option<Password>;
 
     /// Sets root's password, enables authentication if it is off, and logs in. Safe to retry after a failure at any step.
+    /// `has_clients` is whether clients may have watches open, which authentication must end.
     fn set_password<'a>(
         &'a self,
         password: PasswordId,
+        has_clients: bool,
         may_write: MayWrite<'a>,
     ) -> BoxFuture<'a, Result<(), EtcdFailure>>;
 }

@@ -20,6 +20,7 @@ use etcd_operator_core::{
     ids::MemberName,
     login::{Login, Password, PasswordId},
     observed::Endpoint,
+    topics::auth::open_watches,
 };
 use etcd_operator_failpoints::{self as failpoints, Failpoint};
 use futures::future::BoxFuture;
@@ -340,7 +341,16 @@ impl Session {
     }
 
     /// Creates root and enables authentication. Safe to retry after a failure at any step.
-    async fn enable_auth(&self, password: &Password, may_write: MayWrite<'_>) -> Result<(), EtcdFailure> {
+    async fn enable_auth(
+        &self,
+        password: &Password,
+        has_clients: bool,
+        may_write: MayWrite<'_>,
+    ) -> Result<(), EtcdFailure> {
+        if has_clients {
+            let mark = |mut etcd: Client| async move { etcd.role_add(open_watches::PENDING).await };
+            made(self.change(may_write, None, mark).await)?;
+        }
         let add = |mut etcd: Client| async move { etcd.user_add(ROOT, password.text.clone(), None).await };
         if !made(self.change(may_write, None, add).await)? {
             // The existing root may have another password, or none. etcd cannot add a password to a user without one.
@@ -353,7 +363,12 @@ impl Session {
         self.change(may_write, None, |mut etcd| async move { etcd.auth_enable().await }).await
     }
 
-    async fn set(&self, wanted: PasswordId, may_write: MayWrite<'_>) -> Result<(), EtcdFailure> {
+    async fn set(
+        &self,
+        wanted: PasswordId,
+        has_clients: bool,
+        may_write: MayWrite<'_>,
+    ) -> Result<(), EtcdFailure> {
         let passwords = self.passwords().unwrap_or_default();
         let Some(password) = passwords.iter().find(|password| password.id == wanted) else {
             return Err(EtcdFailure::Auth(AuthCause::Other, "the password has changed meanwhile".to_owned()));
@@ -374,7 +389,7 @@ impl Session {
             let answer;
             (lock, answer) = self.step(self.log_in(lock, passwords.clone(), None)).await?;
             match answer {
-                LoginResult::Off => self.enable_auth(password, may_write).await?,
+                LoginResult::Off => self.enable_auth(password, has_clients, may_write).await?,
                 LoginResult::Accepted(has, _) if has.id == wanted => return Ok(()),
                 LoginResult::Accepted(_, token) => self.change(may_write, Some(&token), change).await?,
                 LoginResult::Refused => {
@@ -456,9 +471,10 @@ impl RootAccess for Session {
     fn set_password<'a>(
         &'a self,
         password: PasswordId,
+        has_clients: bool,
         may_write: MayWrite<'a>,
     ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
-        Box::pin(self.set(password, may_write))
+        Box::pin(self.set(password, has_clients, may_write))
     }
 }
 

@@ -92,7 +92,7 @@ pub(crate) struct Args {
     pub(crate) cluster_domain: Option<String>,
 
     /// Lifetime of the certificates that the operator signs itself (selfSigned), such as 720h. Minimum 3m. They are renewed
-    /// after two thirds of their lifetime.
+    /// after two thirds of their lifetime. Those of spec.clients last nine times as long.
     #[arg(long, env = "ETCD_OPERATOR_SELF_SIGNED_LIFETIME", default_value = "2160h", value_parser = lifetime)]
     pub(crate) self_signed_lifetime: Duration,
 

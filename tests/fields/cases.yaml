@@ -166,9 +166,9 @@ intended:
     page: docs/tls.md
     says: Delete leftover cert-manager Certificates yourself
   - edits: [EtcdCluster.tls*]
-    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved"]
+    lines: ["+*.mtlsRemoval=Acknowledged"]
     page: docs/tls.md
-    says: "`SpecWarnings` says `MutualTlsRemoved` until this annotation gets a new value"
+    says: Members keep mTLS (`MutualTlsRemoved`) until this annotation gets a new value
 
 # The lines that are never compared.
 ignored:

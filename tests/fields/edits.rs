@@ -253,8 +253,11 @@ pub(crate) fn manifest(specs: &Value, kind: &str) -> Value {
         let off: Vec<&str> =
             ["client", "peer"].into_iter().filter(|port| spec["tls"][port].is_null()).collect();
         let clients = if off.contains(&"client") { "plain" } else { "tls" };
-        object["metadata"]["annotations"] =
-            json!({labels::TURN_OFF_TLS: off.join(","), labels::CLIENTS_USE: clients});
+        let client = spec["tls"]["client"].to_string();
+        let has_no_mtls =
+            clients == "tls" && !client.contains("selfSigned") && !client.contains("operatorClient");
+        object["metadata"]["annotations"] = json!({labels::TURN_OFF_TLS: off.join(","), labels::CLIENTS_USE: clients,
+            labels::ACKNOWLEDGE_MTLS_OFF: if has_no_mtls { "yes" } else { "" }});
     }
     object
 }

@@ -199,6 +199,31 @@ fn an_explicit_setting_replaces_the_default_of_the_peer_port() {
 }
 
 #[test]
+fn members_keep_mtls_when_its_field_is_lost_until_that_is_confirmed() {
+    let own = json!({"selfSigned": null, "serverSecretRef": {"name": "a"}, "operatorClientSecretRef": {"name": "b"}});
+    let only_server =
+        json!({"selfSigned": null, "serverSecretRef": {"name": "a"}, "operatorClientSecretRef": null});
+    for client in [own, json!({})] {
+        let world = created(&json!({"tls": {"client": client}, "clients": null}));
+        let (api, first) = (&world.api, pods(&world.api));
+        let outcome = world.after(async |api| set(api, json!({"tls": {"client": only_server}})).await);
+        assert_eq!(outcome.reason("Ready", "False"), Some("TlsChangeHeldBack"), "{}", outcome.conditions());
+        assert_eq!((pods(api), with_flag(api, "--client-cert-auth")), (first, 3));
+        let confirm = json!({"metadata": {"annotations": {labels::ACKNOWLEDGE_MTLS_OFF: "today"}}});
+        ready(&world, async |api| edit(api, confirm).await);
+        assert_eq!(with_flag(api, "--client-cert-auth"), 0);
+    }
+}
+
+#[test]
+fn a_certificate_that_can_be_revoked_lasts_two_years() {
+    let files = tls(&created(&json!({})).api, APP);
+    let leaf =
+        parse_leaf(files.certificate.as_deref(), files.key.as_deref(), Purpose::default(), &[]).unwrap();
+    assert_eq!((leaf.valid.end - leaf.valid.start) / (24 * 3600), 810);
+}
+
+#[test]
 fn every_certificate_of_a_removed_client_is_revoked_for_good_and_no_other() {
     let world = created(&json!({}));
     let api = &world.api;

@@ -43,16 +43,15 @@ async fn only_repairs_that_were_applied_blame_another_controller() {
 async fn a_repair_that_loses_a_conflict_does_not_wait_for_the_resync() {
     let world = with_label(1).await;
     let repairs = |w: &World| w.at(|s| s.journal.count("c", "TidyMetadata"));
-    let before = repairs(&world);
-    world.fault(&["TidyMetadata"], 1, Fault::Api(ApiFailure::Conflict("the PVC was bound".into())));
-    world.patch(
-        Kind::Pvc,
-        &names::pvc(&world.members("c")[0]),
-        json!({"metadata": {"labels": {"team": "red"}}}),
-    );
-    world.run_for(secs(5)).await;
-    assert_eq!(repairs(&world), before);
-    world.until("the PVC is repaired", secs(10), |w| repairs(w) > before).await;
+    for (kind, name) in [(Kind::Pvc, names::pvc(&world.members("c")[0])), (Kind::Service, "c-client".into())]
+    {
+        let before = repairs(&world);
+        world.fault(&["TidyMetadata"], 1, Fault::Api(ApiFailure::Conflict("the object has changed".into())));
+        world.patch(kind, &name, json!({"metadata": {"labels": {"team": "red"}}}));
+        world.run_for(secs(5)).await;
+        assert_eq!(repairs(&world), before, "{name}");
+        world.until("the object is repaired", secs(10), |w| repairs(w) > before).await;
+    }
 }
 
 mod slow {

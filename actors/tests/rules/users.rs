@@ -1,7 +1,9 @@
 //! The spec's users are reconciled independently of other actions, and cost no write once they exist.
 
+use std::collections::BTreeSet;
+
 use etcd_operator_api::{conditions, labels};
-use etcd_operator_core::reason::Reason;
+use etcd_operator_core::{reason::Reason, topics::auth::open_watches::PENDING};
 use k8s_openapi::ByteString;
 use serde_json::json;
 
@@ -51,6 +53,57 @@ async fn users_cost_no_write_when_idle_or_after_a_restart_and_one_that_left_mean
     set_users(&world, "other");
     world.start_operator().await;
     world.until("app is deleted", secs(120), |w| users(w) == ["other"]).await;
+}
+
+fn pods(world: &World) -> BTreeSet<String> {
+    world.all(Kind::Pod).iter().map(|pod| pod["metadata"]["uid"].to_string()).collect()
+}
+
+/// Waits until each member has a new Pod, and checks that it gets no other.
+async fn restarts_once_within_a_minute(world: &World, before: &BTreeSet<String>) {
+    world.until("no watch of before is open", secs(60), |w| pods(w).is_disjoint(before)).await;
+    world.until_settled("c", before.len(), secs(60)).await;
+    let after = pods(world);
+    world.run_for(secs(900)).await;
+    until_reported(world, Reason::UsersApplied).await;
+    assert_eq!(pods(world), after);
+    assert!(world.at(|s| !s.auth.store.roles.contains_key(PENDING)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn authentication_and_a_removed_user_each_end_open_watches_although_the_window_is_closed() {
+    for replicas in [1, 3] {
+        let window = json!({"schedule": "0 0 29 2 *", "durationMinutes": 60});
+        let world =
+            World::with_formed_spec(replicas, json!({"updateStrategy": {"maintenanceWindow": window}})).await;
+        for user in ["app", "other"] {
+            let before = pods(&world);
+            set_users(&world, user);
+            restarts_once_within_a_minute(&world, &before).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_on_delete_the_status_says_which_members_keep_revoked_watches() {
+    let world = World::with_formed_spec(3, json!({"updateStrategy": {"type": "OnDelete"}})).await;
+    let before = pods(&world);
+    set_users(&world, "app");
+    until_reported(&world, Reason::PermissionRevoked).await;
+    world.run_for(secs(600)).await;
+    assert_eq!(pods(&world), before);
+    assert_eq!(world.status("c").unwrap().reason(conditions::READY), Some(Reason::PermissionRevoked));
+    world.annotate("c", labels::RESTARTED_AT, "now");
+    restarts_once_within_a_minute(&world, &before).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_in_memory_are_replaced_to_end_revoked_watches() {
+    let world = World::with_formed_spec(3, json!({"storage": {"medium": "Memory", "size": "1Gi"}})).await;
+    let before = pods(&world);
+    set_users(&world, "app");
+    world.until("each member is replaced", secs(300), |w| pods(w).is_disjoint(&before)).await;
+    until_reported(&world, Reason::UsersApplied).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use etcd_operator_core::{
     etcd::EtcdFailure,
     login::{Login, Password, PasswordId},
     time::timeouts,
-    topics::auth::grants::UserChange,
+    topics::auth::{grants::UserChange, open_watches},
 };
 use etcd_operator_etcd::{EtcdUsers, MayWrite, RootAccess};
 use futures::future::BoxFuture;
@@ -44,6 +44,7 @@ impl RootAccess for FakeUsers {
     fn set_password<'a>(
         &'a self,
         password: PasswordId,
+        has_clients: bool,
         may_write: MayWrite<'a>,
     ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         // As if a slow login had used up the Lease.
@@ -52,6 +53,9 @@ impl RootAccess for FakeUsers {
         let needs_lease = !may_write();
         let mut state = self.0.lock();
         (state.leased_until, state.auth.writes_need_lease) = (lease, needs_lease);
+        if has_clients && state.auth.first_users.is_none() {
+            state.auth.store.change(&UserChange::AddRole(open_watches::PENDING.to_owned()));
+        }
         state.auth.login = Login::Accepted(password);
         let users = state.auth.store.users.keys().cloned().collect();
         state.auth.first_users.get_or_insert(users);

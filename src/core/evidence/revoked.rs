@@ -1,7 +1,8 @@
-//! Which members may still serve a client whose certificate is revoked. etcd never checks an open connection again.
+//! Which members may still serve access that was revoked. etcd never checks an open connection or a watch again.
 
 use crate::{
     certificates::{CrlView, last_revocation},
+    reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
@@ -13,8 +14,28 @@ pub(crate) fn predates(m: &MemberFacts, revoked: Time) -> bool {
     m.member.blueprint.tls.mutual && is_older
 }
 
-/// Whether the member is to restart for a removed client. Not before its next Pod would get the CRL with that client in it.
-pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
+/// Why the member is to restart. For a removed client, not before the next Pod would get the CRL with that client in it.
+pub(crate) fn restart_reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let last = s.cluster.tls.crl.as_deref().and_then(CrlView::published).and_then(last_revocation);
-    s.cluster.is_rolling_update && last.is_some_and(|at| predates(m, at))
+    let has_watches = m.pod.present().is_some_and(|pod| s.cluster.recorded.revoked_pods.contains(&pod.uid));
+    if !s.cluster.is_rolling_update {
+        None
+    } else if last.is_some_and(|at| predates(m, at)) {
+        Some(Reason::ClientRemoved)
+    } else {
+        has_watches.then_some(Reason::PermissionRevoked)
+    }
+}
+
+/// Whether the member is to restart for access that was revoked.
+pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    restart_reason(s, m).is_some()
+}
+
+/// The sentence that says how those members get their restart.
+pub(crate) fn next_step(s: &ClusterSituation) -> String {
+    match s.cluster.is_rolling_update {
+        true => "The operator restarts them one at a time".to_owned(),
+        false => format!("With OnDelete, run `kubectl etcd restart {}`", s.cluster.name),
+    }
 }

@@ -22,6 +22,30 @@ impl Keys {
         *last += 1;
         Self { from: prefix.into(), to }
     }
+
+    /// The key after the last one. None if the range has no end.
+    fn end(&self) -> Option<Vec<u8>> {
+        match self.to.as_slice() {
+            [] => Some([&self.from[..], &[0]].concat()),
+            [0] => None,
+            to => Some(to.to_vec()),
+        }
+    }
+
+    /// Whether each of these keys is in one of the ranges.
+    pub(crate) fn is_within(&self, ranges: &[&Self]) -> bool {
+        let mut ranges = ranges.to_vec();
+        ranges.sort();
+        let mut first_uncovered = self.from.clone();
+        for range in ranges {
+            match range.end() {
+                _ if range.from > first_uncovered => break,
+                Some(end) => first_uncovered = first_uncovered.max(end),
+                None => return true,
+            }
+        }
+        self.end().is_some_and(|end| end <= first_uncovered)
+    }
 }
 
 /// What a role may do with keys.

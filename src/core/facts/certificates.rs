@@ -173,6 +173,20 @@ pub struct Signing {
     pub certificates: BTreeMap<CertificateKind, Signed<Certificates>>,
 }
 
+impl Signing {
+    /// How long a process keeps working with the files that it has read: a certificate's lifetime on the peer port, and by
+    /// default 405 days on the client port. Many applications read their files only at start.
+    pub fn reload_period(&self) -> Duration {
+        let has_clients = self.certificates.contains_key(&CertificateKind::OperatorClient);
+        if has_clients { self.lifetime * 9 / 2 } else { self.lifetime }
+    }
+
+    /// The lifetime of a certificate for an entry of `spec.clients`. It can be long, because the CRL can revoke it.
+    pub fn client_lifetime(&self) -> Duration {
+        2 * self.reload_period()
+    }
+}
+
 /// The CAs whose private keys the operator has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Signer {

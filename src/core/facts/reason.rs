@@ -115,16 +115,18 @@ reasons! {
     ///
     /// Raise the members' CPU limit, or check their disk latency.
     Warning AuthLoginSlow,
-    /// The operator's client certificate was removed from the spec, so mTLS is off and members ask no client for a
-    /// certificate.
+    /// mTLS was removed from the spec. The operator restarts no member without mTLS until you confirm that.
     ///
-    /// Put the certificate back into spec.tls.client, or [acknowledge the change](tls.md#ending-mutual-tls).
+    /// Put the operator's client certificate back into spec.tls.client, or [confirm the change](tls.md#ending-mutual-tls).
     Warning MutualTlsRemoved,
     /// etcd has the users and roles of spec.auth.
     Normal UsersApplied,
     /// A change of users or roles waits until the operator can work on the cluster. The other conditions show why it
     /// cannot.
     Normal UsersPending,
+    /// A user [lost the permission to read](auth.md#users-and-roles), and a member may still serve its watches. The operator
+    /// restarts each member once to end them.
+    Normal PermissionRevoked,
     /// The operator cannot read or change etcd's users and roles, so a removed user may still have access. The operator keeps
     /// retrying.
     ///

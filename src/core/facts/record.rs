@@ -1,6 +1,6 @@
 //! The fields of the EtcdCluster and EtcdMember statuses that decisions rely on.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use crate::{
     certificates::{ClientCa, ClientCertificate, MemberTls, Rejection, Repair},
@@ -49,6 +49,8 @@ pub struct ClusterRecord {
     pub password_only: Vec<String>,
     /// A copy of the record in the CRL's Secret.
     pub client_certificates: Vec<ClientCertificate>,
+    /// The Pods that may serve a watch whose permission was taken away.
+    pub revoked_pods: BTreeSet<Uid>,
     /// The last accepted recovery.
     pub recovery: Option<Recovery>,
     /// See [`Self::last_recovered`]. It outlasts `recovery`, and is adopted with the volumes.
@@ -201,9 +203,9 @@ pub struct MtlsRecord {
 /// Whether a user has acknowledged that mTLS was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MtlsRemoval {
-    /// The status warns.
+    /// Members keep mTLS.
     Unacknowledged,
-    /// The warning has ended.
+    /// Members restart without mTLS.
     Acknowledged,
 }
 

@@ -42,7 +42,7 @@ use crate::{
         resources::{owned_objects, pdb},
         rollout::{budget, pause::turn},
         target::{self, Resolution},
-        tls::{mtls_removal, repair, rotation, self_signed},
+        tls::{repair, rotation, self_signed},
     },
     version::EtcdVersion,
 };
@@ -189,7 +189,6 @@ fn is_auth_enabled(s: &ClusterSituation) -> bool {
 /// The first warning gives the reason, and the message has all.
 fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Condition> {
     let mut all = Vec::from_iter(rotation::warnings(s));
-    all.extend(mtls_removal::warning(s, &record.mtls));
     all.extend(restore_in_place::refused(s).map(|why| (Reason::RestoreRefused, why.to_owned())));
     all.extend(record.refused_recovery.iter().map(|r| (Reason::RecoveryRefused, r.why.clone())));
     all.extend(restore_in_place::expired(record));

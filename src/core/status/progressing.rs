@@ -20,7 +20,7 @@ use crate::{
         recovery::{from_snapshot, restore_in_place},
         rollout::{downgrade, drift, plan, rollback, upgrade, volume_expansion, volume_replacement},
         rollout_limit,
-        tls::{rotation, transition},
+        tls::{mtls_removal, rotation, transition},
         window,
     },
 };
@@ -184,7 +184,10 @@ fn retaining(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn tls_waits(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let settled = is_target_current(case) && case.next == ClusterDecision::Settled;
     let idle = settled || (is_only_unhealthy(case) && ready(case.s).is_some());
-    if idle { transition::waits(case.s, || rotation::problem(case.s)) } else { None }
+    if !idle {
+        return None;
+    }
+    mtls_removal::waits(case.s).or_else(|| transition::waits(case.s, || rotation::problem(case.s)))
 }
 
 /// A tool that waits for Ready expects the Service of the spec. Degraded reports a write that keeps failing.
@@ -332,6 +335,7 @@ fn step(case: &StatusInput<'_>) -> String {
         Some(m) => {
             let why = match m.member.permit.as_ref().map(|permit| permit.reason) {
                 Some(Reason::ClientRemoved) => "to drop a removed client",
+                Some(Reason::PermissionRevoked) => "to end the watches of a revoked permission",
                 Some(Reason::RestartRequested) => "on request. The request is the annotation restarted-at",
                 Some(Reason::CertificatesChanged) => "with other certificates",
                 Some(Reason::VoterMoves) => "on another node. It shares its node with another voter",

@@ -138,7 +138,8 @@ fn next_certificate(s: &ClusterSituation, port: &PortView, client: &ClientView) 
         (Issuer::Operator(signing), _) => {
             let Signed::Present(signer) = &signing.ca else { return None };
             let is_valid = (signer.now.from..signer.now.until).contains(&s.now);
-            let is_due = is_valid && has.is_none_or(|has| self_signed::needs_renewal(has, signer, s.now));
+            let is_due = is_valid
+                && has.is_none_or(|has| self_signed::needs_client_renewal(has, signing, signer, s.now));
             is_due.then(|| (NewCertificate::SignedBy(signer.now.id.clone()), vec![&signer.now.id]))?
         }
         (_, Some(Issuance::Requested(Source::Usable(issued)))) => {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::UNIX_EPOCH};
 use etcd_operator_api::{EtcdCluster, labels, names};
 use etcd_operator_core::{
     api::{ActionResult, Outcome},
-    certificates::ClientCertificate,
+    certificates::{ClientCertificate, Port},
     clients::{ClientContent, NewCertificate},
 };
 use etcd_operator_failpoints::Failpoint;
@@ -17,7 +17,11 @@ use super::{Kubernetes, build_failure};
 use crate::{
     access::writer::Target,
     client::error::ApiFailure,
-    convert::{clients, crl, self_signed::BACKDATED, x509},
+    convert::{
+        clients, crl,
+        self_signed::{self, BACKDATED},
+        x509,
+    },
     ports::ClusterKey,
     resources::{certificate::Certificate, owners, secret},
 };
@@ -35,8 +39,8 @@ impl Kubernetes {
         };
         let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
         let get = |name: &str| self.0.secrets.get(&key.namespace, name);
-        let valid =
-            now.saturating_sub(BACKDATED.as_secs())..now + self.0.settings.certificate_lifetime.as_secs();
+        let signing = self_signed::view(&cluster, Port::Client, &self.0.settings, get).unwrap_or_default();
+        let valid = now.saturating_sub(BACKDATED.as_secs())..now + signing.client_lifetime().as_secs();
         let Some(data) = clients::data(&cluster, content, valid, get).map_err(build_failure)? else {
             return Ok(Outcome::Outdated);
         };

@@ -216,6 +216,7 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         clients: status.clients.clone(),
         password_only: status.password_only_clients.clone(),
         client_certificates: crl::from_status(&status.client_certificates),
+        revoked_pods: status.revoked_pods.iter().map(|uid| uid.as_str().into()).collect(),
         recovery: status.recovery.as_ref().map(recovery::recorded),
         recovered: status.recovered_at.as_ref().map(from_api),
         refused_recovery: status.refused_recovery.as_ref().map(recovery::refused),

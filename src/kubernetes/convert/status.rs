@@ -65,6 +65,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     status.upgrade_waits_since = report.record.upgrade_waits_since.map(to_api);
     status.clients.clone_from(&report.record.clients);
     status.password_only_clients.clone_from(&report.record.password_only);
+    status.revoked_pods = report.record.revoked_pods.iter().map(ToString::to_string).collect();
     status.recovery = report.record.recovery.as_ref().map(recovery::status);
     status.recovered_at = report.record.recovered.map(to_api);
     status.refused_recovery = report.record.refused_recovery.as_ref().map(recovery::refused_status);

@@ -181,7 +181,7 @@ mod smoke {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_writes_with_its_secret_under_an_added_address_while_authentication_is_turned_on() {
+    async fn a_client_writes_with_its_secret_under_an_added_address_and_after_authentication_is_turned_on() {
         let scene = Scene::new("clients").await;
         let cluster = spec::cluster_with("db", 1, |spec| {
             spec.tls = from_value(json!({"client": {"selfSigned": {}}})).unwrap();
@@ -208,20 +208,15 @@ mod smoke {
         "users": [{"name": "orders", "roles": ["own"]}],
         "roles": [{"name": "own", "permissions": [{"prefix": "/orders/", "access": "readwrite"}]}]});
         scene.edit("db", json!({"spec": {"auth": auth}})).await;
-        eventually("authentication", LIMIT, async || {
-            let cluster = scene.get("db").await;
-            // etcd refuses a write that it accepted just before the switch and applies after it.
-            if let Err(why) = put(&scene, &address, "/orders/1").await {
-                assert!(why.contains("permission denied"), "{why}");
-            }
-            if cluster.status_or_default().auth_enabled { Ok(()) } else { Err(message(&cluster)) }
-        })
-        .await
-        .unwrap();
-        put(&scene, &address, "/orders/2").await.unwrap();
+        // The restart ends the watches that began without a login.
+        let restarted =
+            async || if pods.objects() == 2 { Ok(()) } else { Err(message(&scene.get("db").await)) };
+        eventually("a new Pod", LIMIT, restarted).await.unwrap();
+        wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+        eventually("a write", LIMIT, async || put(&scene, &address, "/orders/1").await).await.unwrap();
         assert!(put(&scene, &address, "/other").await.unwrap_err().contains("permission denied"));
 
-        assert_eq!(pods.objects(), 1, "no member has restarted");
+        assert_eq!(pods.objects(), 2, "only authentication has restarted the member");
         scene.edit("db", json!({"spec": {"clients": [{"name": "stranger"}], "clientService": null}})).await;
         wait_condition_within(
             &scene,

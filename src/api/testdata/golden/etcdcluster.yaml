@@ -138,6 +138,7 @@ status:
   authEnabled: true
   mtlsRemoval: Acknowledged
   mtlsAcknowledgement: "2026-01-01"
+  revokedPods: [5d7e]
   clients: [orders]
   passwordOnlyClients: [orders]
   clientCertificates: [{client: orders, serial: 0a1b, until: "2026-04-01T00:00:00Z", revokedAt: "2026-01-02T00:00:00Z"}]

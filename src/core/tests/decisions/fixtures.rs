@@ -367,6 +367,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
                 auth_pending: false,
                 password_only: Vec::new(),
                 client_certificates: Vec::new(),
+                revoked_pods: Default::default(),
                 clients: Vec::new(),
                 recovery: None,
                 refused_recovery: None,

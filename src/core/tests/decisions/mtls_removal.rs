@@ -1,9 +1,9 @@
-//! The warning about mTLS that was removed from the spec. All that it needs is in the status, so each step is a new operator process.
+//! mTLS that was removed from the spec. All that it needs is in the status, so each step is a new operator process.
 
 use etcd_operator_core::{
     certificates::{MemberTls, PortView, Source, TlsView},
     reason::Reason,
-    record::MtlsRecord,
+    record::{MtlsRecord, MtlsRemoval},
     situation::ClusterSituation,
 };
 
@@ -28,81 +28,89 @@ fn roll(s: &mut ClusterSituation) {
     s.members.iter_mut().for_each(|m| m.member.blueprint.tls = tls.clone());
 }
 
-/// Writes the status. Returns whether it warns.
-fn warns(s: &mut ClusterSituation) -> bool {
-    let r = report(s);
-    s.cluster.recorded = r.record;
-    r.spec_warnings.is_some_and(|warning| warning.reason == Reason::MutualTlsRemoved)
+/// Writes the status, and lets the members follow. Returns whether they have mTLS, and whether the status warns.
+fn reconcile(s: &mut ClusterSituation) -> (bool, bool) {
+    s.cluster.recorded = report(s).record;
+    roll(s);
+    let warns =
+        report(s).spec_warnings.is_some_and(|warning| warning.message.contains("acknowledge-mtls-off"));
+    (s.members.iter().all(|m| m.member.blueprint.tls.mutual), warns)
 }
 
-/// Edits the spec and lets the members follow. Returns whether the status warns after that.
-fn edit(s: &mut ClusterSituation, mutual: bool, annotation: Option<&str>) -> bool {
+fn edit(s: &mut ClusterSituation, mutual: bool, annotation: Option<&str>) -> (bool, bool) {
     (s.cluster.tls.mutual, s.cluster.mtls_acknowledgement) = (mutual, annotation.map(str::to_owned));
-    warns(s);
-    roll(s);
-    assert!(s.members.iter().all(|m| m.member.blueprint.tls.mutual == mutual), "the edit is held back");
-    warns(s)
+    reconcile(s)
 }
+
+const ON: (bool, bool) = (true, false);
+const HELD: (bool, bool) = (true, true);
+const OFF: (bool, bool) = (false, false);
 
 #[test]
-fn the_removal_is_carried_out_and_warned_of_until_mtls_is_back() {
+fn members_keep_mtls_until_the_field_is_back() {
     let mut s = running(true);
-    s.cluster.tls.mutual = false;
-    assert!(warns(&mut s), "before any member restarts");
-    assert!(edit(&mut s, false, None) && warns(&mut s));
-    s.cluster.tls.mutual = true;
-    assert!(warns(&mut s), "members do not have it yet");
-    assert!(!edit(&mut s, true, None));
+    assert_eq!([edit(&mut s, false, None), reconcile(&mut s)], [HELD; 2]);
+    assert_eq!(report(&s).progressing.reason, Reason::TlsChangeHeldBack);
+    assert_eq!(edit(&mut s, true, None), ON);
     assert_eq!(s.cluster.recorded.mtls, MtlsRecord::default());
 }
 
 #[test]
-fn an_acknowledgement_ends_the_warning_for_good() {
+fn an_acknowledgement_ends_mtls_in_the_same_edit_or_later() {
     let mut s = running(true);
-    assert!(edit(&mut s, false, None));
-    assert!(!edit(&mut s, false, Some("1")));
-    assert!(!edit(&mut s, false, None), "the annotation may be removed");
-
-    let mut s = running(true);
-    (s.cluster.tls.mutual, s.cluster.mtls_acknowledgement) = (false, Some("1".into()));
-    assert!(!warns(&mut s) && !warns(&mut s), "in the same edit, while members still have mTLS");
+    assert_eq!([edit(&mut s, false, None), edit(&mut s, false, Some("1"))], [HELD, OFF]);
+    assert_eq!(edit(&mut s, false, None), OFF, "the annotation may be removed");
+    assert_eq!(edit(&mut running(true), false, Some("1")), OFF);
 }
 
 #[test]
-fn an_acknowledgement_does_not_silence_a_later_removal() {
+fn an_acknowledgement_does_not_confirm_a_later_removal() {
     let mut s = running(true);
-    assert!(!edit(&mut s, true, Some("in advance")));
-    assert!(edit(&mut s, false, Some("in advance")));
-    assert!(!edit(&mut s, false, Some("1")));
-    assert!(!edit(&mut s, true, Some("1")));
-    assert!(edit(&mut s, false, Some("1")));
-    assert!(!edit(&mut s, false, Some("2")));
+    assert_eq!(edit(&mut s, true, Some("in advance")), ON);
+    assert_eq!(edit(&mut s, false, Some("in advance")), HELD);
+    assert_eq!(edit(&mut s, false, Some("1")), OFF);
+    assert_eq!(edit(&mut s, true, Some("1")), ON);
+    assert_eq!(edit(&mut s, false, Some("1")), HELD);
+    assert_eq!(edit(&mut s, false, Some("2")), OFF);
 }
 
 #[test]
 fn a_cluster_that_keeps_what_it_has_records_nothing() {
     for mut s in [running(true), running(false), cluster(3, (0..3).map(voter).collect())] {
-        assert!(!warns(&mut s));
+        assert!(!reconcile(&mut s).1);
         assert_eq!(s.cluster.recorded.mtls, MtlsRecord::default());
     }
 }
 
 #[test]
-fn neither_a_pause_nor_a_lost_status_nor_two_edits_hide_the_removal() {
-    let detours: [fn(&mut ClusterSituation); 3] = [
+fn members_that_have_lost_mtls_unconfirmed_stay_as_they_are_and_the_status_warns() {
+    let mut s = running(false);
+    s.cluster.recorded.mtls.removal = Some(MtlsRemoval::Unacknowledged);
+    assert_eq!([reconcile(&mut s), edit(&mut s, false, Some("1"))], [(false, true), OFF]);
+}
+
+#[test]
+fn neither_a_pause_nor_a_lost_status_nor_two_edits_nor_another_certificate_end_mtls() {
+    let detours: [fn(&mut ClusterSituation); 4] = [
         |s| s.cluster.paused = true,
         |s| s.cluster.recorded.target = None,
         // Members keep TLS without the annotation turn-off-tls.
         |s| {
             let tls = std::mem::take(&mut s.cluster.tls);
-            assert!(!warns(s));
+            assert_eq!(reconcile(s), ON);
             s.cluster.tls = tls;
+        },
+        // As when `selfSigned` gives way to a server certificate alone.
+        |s| {
+            let view = s.cluster.tls.client.as_mut().unwrap();
+            view.source = Source::Usable(by("B", "B"));
+            view.copies.insert("b".into(), Some(by("B", "AB")));
         },
     ];
     for (n, detour) in detours.into_iter().enumerate() {
         let mut s = running(true);
         detour(&mut s);
-        s.cluster.tls.mutual = false;
-        assert!(warns(&mut s), "{n}");
+        assert_eq!([edit(&mut s, false, None), reconcile(&mut s)], [HELD; 2], "{n}");
+        assert!(s.members.iter().all(|m| m.member.blueprint.tls.client.as_deref() == Some("a")), "{n}");
     }
 }

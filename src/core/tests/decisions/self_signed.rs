@@ -9,7 +9,7 @@ use etcd_operator_core::{
     situation::ClusterSituation,
     spec::RefusedField,
     time::Time,
-    topics::tls::self_signed::{CA_VALIDITY_FACTOR, next, only_bundle},
+    topics::tls::self_signed::{CA_VALIDITY_FACTOR, needs_client_renewal, next, only_bundle},
 };
 
 use crate::fixtures::*;
@@ -133,6 +133,32 @@ fn an_authority_gives_way_in_three_steps_and_all_that_read_its_bundle_once_go_on
         (2_200, 90, 90)
     );
     assert_eq!(port.log.len(), 1 + 3 * 4, "{:?}", port.log);
+}
+
+#[test]
+fn an_application_that_never_reloads_its_files_works_for_a_year_whenever_it_starts() {
+    let mut port = Port::new();
+    port.signing.certificates.insert(CertificateKind::OperatorClient, Signed::Absent);
+    port.settle(Time(1_000 * DAY));
+    // Signed for 90 days, as by an earlier release.
+    let mut secret = port.certificate().clone();
+    let mut applications: Vec<(u64, Certificates)> = vec![];
+    for day in (1_000..6_000).step_by(3) {
+        let now = Time(day * DAY);
+        port.settle(now);
+        let member = port.certificate().clone();
+        if needs_client_renewal(&secret, &port.signing, port.signer(), now) {
+            let until = (now + port.signing.client_lifetime()).min(port.signer().now.until);
+            secret = Certificates { from: now, until, ..member.clone() };
+            assert!(!needs_client_renewal(&secret, &port.signing, port.signer(), now), "day {day}");
+        }
+        applications.retain(|(started, _)| day - started <= 366);
+        applications.push((day, Certificates { trusts: member.trusts.clone(), ..secret.clone() }));
+        for (started, files) in &applications {
+            assert!(member.accepts(files, now) && files.accepts(&member, now), "from day {started} to {day}");
+        }
+    }
+    assert!(port.log.iter().filter(|(_, step)| *step == IssuanceStep::Retirement).count() >= 3);
 }
 
 #[test]

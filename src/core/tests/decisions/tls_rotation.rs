@@ -577,6 +577,11 @@ fn the_successor_of_a_self_signed_ca_is_announced_with_its_date() {
     let lifetime = std::time::Duration::from_millis(90 * DAY);
     world.view().issuer =
         Issuer::Operator(Signing { lifetime, ca: Signed::Present(signer), ..Signing::default() });
+    assert!(
+        !report(&world.s).spec_warnings.unwrap().message.contains("CN=n"),
+        "more than a certificate's lifetime before"
+    );
+    world.s.now = Time(10 * DAY);
     let said = report(&world.s).spec_warnings.unwrap();
     assert!(
         said.reason == Reason::ServerCAChanges && said.message.contains("CN=n on 1970-04-11 at the earliest"),

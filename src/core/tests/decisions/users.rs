@@ -11,8 +11,10 @@ use etcd_operator_core::{
     situation::{ClusterSituation, ObservedList},
     topics::auth::{
         grants::{UserChange, plan},
+        open_watches::PENDING,
         users::{CHECK_INTERVAL, UsersMemory, UsersStep},
     },
+    view::Presence,
 };
 
 use crate::{
@@ -68,6 +70,7 @@ fn applied(mut etcd: UserStore, spec: &UsersView) -> UserStore {
         }
     }
     assert!(changes(&etcd, spec).is_empty(), "{etcd:?}");
+    etcd.roles.remove(PENDING);
     UserStore { revision: 0, ..etcd }
 }
 
@@ -123,7 +126,10 @@ fn a_removed_user_is_deleted_before_its_role_is_widened() {
     let etcd = applied(UserStore::default(), &reader());
     let mut spec = app(Some(A), &[("r", Access::ReadWrite)]);
     spec.users.clear();
-    assert_eq!(changes(&etcd, &spec)[0], UserChange::DeleteUser("app".into()));
+    assert_eq!(
+        changes(&etcd, &spec)[..2],
+        [UserChange::AddRole(PENDING.into()), UserChange::DeleteUser("app".into())]
+    );
 }
 
 #[test]
@@ -159,7 +165,56 @@ fn without_its_secret_a_user_is_neither_created_nor_taken_over_but_still_loses_r
     }
     spec.users.get_mut("app").unwrap().roles.clear();
     let etcd = applied(UserStore::default(), &reader());
-    assert_eq!(changes(&etcd, &spec), [UserChange::Revoke("app".into(), "r".into())]);
+    assert_eq!(
+        changes(&etcd, &spec),
+        [UserChange::AddRole(PENDING.into()), UserChange::Revoke("app".into(), "r".into())]
+    );
+}
+
+#[test]
+fn members_restart_only_if_a_user_loses_a_key_that_it_could_read() {
+    let with = |permissions: &[(&str, &str, Access)]| {
+        let mut spec = reader();
+        let keys = |from: &str, to: &str| Keys { from: from.into(), to: to.into() };
+        spec.roles.insert(
+            "r".into(),
+            permissions.iter().map(|(from, to, access)| (keys(from, to), *access)).collect(),
+        );
+        spec
+    };
+    let restarts = |others: &[&str], old: &UsersView, new: &UsersView| {
+        changes(&applied(by_hand(others), old), new).contains(&UserChange::AddRole(PENDING.into()))
+    };
+    let (read, write, both) = (Access::Read, Access::Write, Access::ReadWrite);
+    let old = with(&[("b", "d", both), ("x", "z", write)]);
+    for (new, expected) in [
+        (with(&[("b", "d", read)]), false),
+        (with(&[("a", "\0", read)]), false),
+        (with(&[("b", "", read), ("b\0", "c", both), ("c", "e", read)]), false),
+        (with(&[("b", "", read), ("c", "e", read)]), true),
+        (with(&[("b", "c", both)]), true),
+        (with(&[("b", "d", write)]), true),
+    ] {
+        assert_eq!(restarts(&["root"], &old, &new), expected, "{new:?}");
+    }
+    let without_role = edited(|user| user.roles.clear());
+    let mut moved = app(Some(A), &[("r", read), ("s", both)]);
+    moved.users.get_mut("app").unwrap().roles.remove("r");
+    for (old, new, expected) in [
+        (UsersView::default(), reader(), false),
+        (reader(), app(Some(B), &[("r", read)]), false),
+        (reader(), app(None, &[("r", read)]), false),
+        (reader(), moved, false),
+        (without_role.clone(), app(Some(A), &[]), false),
+        (reader(), without_role.clone(), true),
+        (reader(), app(Some(A), &[]), true),
+        (reader(), UsersView::default(), true),
+    ] {
+        assert_eq!(restarts(&["root"], &old, &new), expected, "{old:?} {new:?}");
+    }
+    assert!(restarts(&["ops"], &without_role, &app(Some(A), &[])), "an unlisted user may have the role");
+    assert!(!restarts(&["ops"], &reader(), &app(Some(B), &[("r", both)])));
+    assert!(restarts(&["ops"], &reader(), &UsersView { prune: true, ..reader() }));
 }
 
 struct World {
@@ -192,6 +247,18 @@ impl World {
             self.memory.ended(result, self.s.now);
         }
         panic!("the steps do not end");
+    }
+
+    /// Writes the status, and gives each member that it names a new Pod.
+    fn restart(&mut self) -> Option<Reason> {
+        self.s.cluster.recorded.revoked_pods = self.memory.revoked_pods(&self.s);
+        for m in &mut self.s.members {
+            let Presence::Present(pod) = &mut m.pod else { continue };
+            if self.s.cluster.recorded.revoked_pods.contains(&pod.uid) {
+                pod.uid = format!("{}-next", pod.uid).as_str().into();
+            }
+        }
+        self.run(None)
     }
 
     fn wait(&mut self, time: Duration) {
@@ -243,7 +310,8 @@ fn a_spec_that_says_nothing_of_users_deletes_none_and_reports_those_that_are_lef
     assert_eq!(world.run(None), Some(Reason::UsersPending));
     assert!(may(&world.etcd, Access::Read));
     world.s.cluster.paused = false;
-    assert_eq!(world.run(None), Some(Reason::UsersApplied));
+    assert_eq!(world.run(None), Some(Reason::PermissionRevoked));
+    assert_eq!(world.restart(), Some(Reason::UsersApplied));
     world.s.cluster.users = None;
     assert_eq!((world.run(None), world.etcd.users.len()), (None, 1));
 }
@@ -255,7 +323,7 @@ fn a_removed_user_loses_its_access_although_the_rest_of_the_spec_is_invalid() {
     let invalid =
         etcd_operator_core::spec::RefusedField { field: "spec.version".into(), why: "unknown".into() };
     (world.s.cluster.users, world.s.cluster.refused) = (Some(Arc::default()), vec![invalid]);
-    assert_eq!((world.run(None), world.etcd.users.len()), (Some(Reason::UsersApplied), 1));
+    assert_eq!((world.run(None), world.etcd.users.len()), (Some(Reason::PermissionRevoked), 1));
 }
 
 #[test]
@@ -276,4 +344,29 @@ fn other_data_gets_the_users_at_once_and_a_change_by_hand_is_undone_at_the_next_
     world.wait(CHECK_INTERVAL);
     world.run(None);
     assert!(may(&world.etcd, Access::Read));
+}
+
+#[test]
+fn wherever_the_operator_ends_a_revoked_permission_reaches_the_status() {
+    for steps in 0..6 {
+        let mut world = World::new(reader());
+        world.run(None);
+        world.s.cluster.users = Some(Arc::new(edited(|user| user.roles.clear())));
+        for _ in 0..steps {
+            let found = match world.memory.begin(&world.s) {
+                Some(UsersStep::Read(spec, unless)) => world.etcd.read(&spec, unless),
+                Some(UsersStep::Change(change)) => {
+                    world.etcd.change(&change);
+                    None
+                }
+                None => break,
+            };
+            world.memory.ended(Ok(found), world.s.now);
+        }
+        world.memory = UsersMemory::default();
+        assert_eq!(world.run(None), Some(Reason::PermissionRevoked), "{steps}");
+        assert_eq!(world.memory.revoked_pods(&world.s).len(), 3, "{steps}");
+        assert_eq!(world.restart(), Some(Reason::UsersApplied), "{steps}");
+        assert!(!world.etcd.roles.contains_key(PENDING) && world.memory.revoked_pods(&world.s).is_empty());
+    }
 }

@@ -11,6 +11,7 @@ use std::{
 use crate::{
     accounts::{Access, EtcdAccounts, Keys, PasswordCheck, UserView, UsersView},
     login::{PasswordId, SpecPassword},
+    topics::auth::open_watches::{PENDING, takes_reads},
 };
 
 /// The prefix of every mark's name.
@@ -58,7 +59,7 @@ impl fmt::Display for UserChange {
 }
 
 /// Whether the spec may not manage the user or role with this name.
-fn is_reserved(name: &str) -> bool {
+pub(super) fn is_reserved(name: &str) -> bool {
     name == "root" || name.starts_with(MARK)
 }
 
@@ -89,7 +90,11 @@ pub fn plan(spec: &UsersView, found: &EtcdAccounts) -> Vec<UserChange> {
     for (name, user) in spec.users.iter().filter(|(name, _)| !is_reserved(name)) {
         plan.user(name, user);
     }
-    removed.into_iter().chain(plan.give).chain(plan.take).collect()
+    let mut changes: Vec<_> = removed.into_iter().chain(plan.give).chain(plan.take).collect();
+    if !changes.is_empty() && !found.roles.contains_key(PENDING) && takes_reads(spec, found, &changes) {
+        changes.insert(0, UserChange::AddRole(PENDING.to_owned()));
+    }
+    changes
 }
 
 struct Plan<'a> {

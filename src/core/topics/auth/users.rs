@@ -2,13 +2,17 @@
 //!
 //! No other decision depends on this, so a failure here blocks nothing else.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use crate::{
     accounts::{EtcdAccounts, UsersView},
     condition::{Condition, ConditionStatus, ReasonMessage},
     etcd::EtcdFailure,
-    ids::ClusterId,
+    ids::{ClusterId, Uid},
     login::{Login, SpecPassword},
     reason::Reason,
     situation::ClusterSituation,
@@ -17,6 +21,7 @@ use crate::{
         auth::{
             enabling,
             grants::{UserChange, managed_users, plan},
+            open_watches,
         },
         halt::is_halted_anyway,
         recovery::quorum_loss,
@@ -63,6 +68,10 @@ struct Work {
     settled: Option<u64>,
     /// Users that came from a spec, at that revision.
     managed: Vec<String>,
+    /// Whether etcd has the role [`open_watches::PENDING`] at that revision.
+    is_restart_pending: bool,
+    /// The Pods that may be older than that revision. None unless a restart is pending.
+    older_pods: Option<BTreeSet<Uid>>,
     next_check: Time,
     failures: u32,
     last_failure: String,
@@ -78,6 +87,7 @@ impl Work {
     /// Handles the result of a read, which is None if the auth revision is unchanged. Fails if changes keep being undone.
     fn read(&mut self, found: Option<EtcdAccounts>, now: Time) -> Result<(), String> {
         if let Some(found) = found {
+            (self.is_restart_pending, self.older_pods) = (false, None);
             let changes = self.spec.as_ref().map(|spec| plan(spec, &found)).unwrap_or_default();
             if let Some(first) = changes.first() {
                 self.rounds += 1;
@@ -90,6 +100,7 @@ impl Work {
                 return Ok(());
             }
             (self.settled, self.managed) = (Some(found.revision), managed_users(&found));
+            self.is_restart_pending = found.roles.contains_key(open_watches::PENDING) && !self.before_auth;
         }
         (self.rounds, self.failures, self.next_check) = (0, 0, now + CHECK_INTERVAL);
         Ok(())
@@ -110,8 +121,18 @@ impl UsersMemory {
             before_auth: enabling::is_under_way(s),
             ..Work::default()
         });
+        if work.is_restart_pending && work.older_pods.is_none() {
+            work.older_pods = open_watches::pods(s);
+        }
+        let is_recorded = |pods: &BTreeSet<Uid>| {
+            open_watches::remaining(s, pods).is_subset(&s.cluster.recorded.revoked_pods)
+        };
         self.under_way = match work.todo.pop_front() {
             Some(change) => Some(UsersStep::Change(change)),
+            None if s.now < work.next_check && work.older_pods.as_ref().is_some_and(is_recorded) => {
+                work.next_check = Time::default();
+                Some(UsersStep::Change(UserChange::DeleteRole(open_watches::PENDING.to_owned())))
+            }
             None if s.now < work.next_check => None,
             None => Some(UsersStep::Read(work.spec.clone().unwrap_or_default(), work.settled)),
         };
@@ -140,8 +161,26 @@ impl UsersMemory {
         }
     }
 
+    /// The Pods that must restart to end the watches of a revoked permission, for the next status.
+    pub fn revoked_pods(&self, s: &ClusterSituation) -> BTreeSet<Uid> {
+        let older = self.work.iter().flat_map(|work| work.older_pods.iter().flatten());
+        open_watches::remaining(s, &older.chain(&s.cluster.recorded.revoked_pods).cloned().collect())
+    }
+
     /// The condition UsersReady. None if there is nothing to report. While it is Unknown, the status stays as it is.
     pub fn condition(&self, s: &ClusterSituation) -> Option<Condition> {
+        match (self.condition_of_changes(s), open_watches::pending(s, &self.revoked_pods(s))) {
+            (Some(failure), _) if failure.status == ConditionStatus::False && failure.reason.is_warning() => {
+                Some(failure)
+            }
+            (_, Some((reason, message))) => {
+                Some(Condition { status: ConditionStatus::False, reason, message })
+            }
+            (condition, None) => condition,
+        }
+    }
+
+    fn condition_of_changes(&self, s: &ClusterSituation) -> Option<Condition> {
         let root = s.cluster.root.as_ref()?;
         let work = self.work.as_ref().filter(|work| work.is_for(s));
         let settled = work.filter(|work| work.settled.is_some());

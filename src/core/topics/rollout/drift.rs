@@ -107,7 +107,7 @@ pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> boo
 /// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
 pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
-    let removed = || revoked::wants_restart(s, m).then_some(Reason::ClientRemoved);
+    let removed = || revoked::restart_reason(s, m);
     let moves = || (crowding::due(s, m) == Some(Way::Restart)).then_some(Reason::VoterMoves);
     renewal(s, m).filter(|_| s.cluster.is_rolling_update).or_else(asked).or_else(removed).or_else(moves)
 }
@@ -126,7 +126,11 @@ pub(crate) fn is_under_way(s: &ClusterSituation) -> bool {
 pub(super) fn changes_spec(reason: Reason) -> bool {
     !matches!(
         reason,
-        Reason::VolumeGrows | Reason::RestartRequested | Reason::ClientRemoved | Reason::VoterMoves
+        Reason::VolumeGrows
+            | Reason::RestartRequested
+            | Reason::ClientRemoved
+            | Reason::PermissionRevoked
+            | Reason::VoterMoves
     )
 }
 

@@ -44,7 +44,10 @@ pub(super) struct Update<'a> {
 impl Update<'_> {
     /// Whether the member keeps its spec, even one that differs from the target.
     pub(super) fn only_restarts(&self) -> bool {
-        matches!(self.reason, Reason::RestartRequested | Reason::ClientRemoved | Reason::VoterMoves)
+        matches!(
+            self.reason,
+            Reason::RestartRequested | Reason::ClientRemoved | Reason::PermissionRevoked | Reason::VoterMoves
+        )
     }
 
     /// Whether the member's Pod gets other settings.

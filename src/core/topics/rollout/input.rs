@@ -269,7 +269,9 @@ fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let grows = may_renew && (volume_expansion::wants_restart(s, m) || pod_budget::wants_restart(s, m));
     let for_metadata = may_renew && metadata::may_hold_up(s, m);
     let due = drift::due(s, m).or(grows.then_some(Reason::VolumeGrows));
-    let only_restarts = |why: &Reason| matches!(why, Reason::RestartRequested | Reason::ClientRemoved);
+    let only_restarts = |why: &Reason| {
+        matches!(why, Reason::RestartRequested | Reason::ClientRemoved | Reason::PermissionRevoked)
+    };
     let due = due.filter(|why| !only_restarts(why) || can_restart(m) || !is_out_of_service(s, m));
     let due = due.or(for_metadata.then_some(Reason::SpecChanged));
     if is_out_of_service(s, m) { due.or_else(|| has_outgrown_tmpfs(s, m)) } else { due }

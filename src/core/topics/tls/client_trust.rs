@@ -83,7 +83,10 @@ pub(super) fn announcement(
         }
         None => {
             let next = signer.next.as_ref()?;
-            (next, format!("on {} at the earliest", (next.from + signing.lifetime).date()), String::new())
+            // The announcement begins one certificate lifetime before.
+            let signs =
+                Some(next.from + signing.reload_period()).filter(|at| *at <= s.now + signing.lifetime)?;
+            (next, format!("on {} at the earliest", signs.date()), String::new())
         }
     };
     let subject = &signer.trusts.iter().find(|ca| ca.id == next.id)?.subject;

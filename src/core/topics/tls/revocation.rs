@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 use crate::{
     action::{ClusterAction, ClusterDecision, unless_held},
     certificates::{ClientCertificate, CrlView, Signed, Source, last_revocation},
-    evidence::revoked::predates,
+    evidence::revoked::{self, predates},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
@@ -104,10 +104,7 @@ pub(crate) fn pending(s: &ClusterSituation) -> Option<String> {
     } else {
         "keep its open connections"
     };
-    let step = match s.cluster.is_rolling_update {
-        true => "The operator restarts them one at a time".to_owned(),
-        false => format!("With OnDelete, run `kubectl etcd restart {}`", s.cluster.name),
-    };
+    let step = revoked::next_step(s);
     let names: Vec<&str> = older.iter().map(|m| m.member.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         format!("client {client} was removed, and these members may {effect}: {}. {step}", names.join(" "))

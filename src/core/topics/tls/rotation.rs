@@ -27,7 +27,7 @@ use crate::{
     topics::{
         membership::pause,
         rollout::drift,
-        tls::{cert_manager, client_ca_grace, client_trust, repair, self_signed, transition},
+        tls::{cert_manager, client_ca_grace, client_trust, mtls_removal, repair, self_signed, transition},
     },
     view::Presence,
 };
@@ -65,6 +65,7 @@ pub(crate) fn mounts(s: &ClusterSituation) -> Option<MemberTls> {
             .and_then(|next| if let RotationStep::Read(copy) = next { Some(copy) } else { None });
         let new = new.filter(|_| !waits_for_other_port(s, port));
         let (stage, had) = (transition::next(s, port, new.is_some()), before(s, port));
+        let new = new.filter(|_| port == Port::Peer || !mtls_removal::is_held(s));
         if port == Port::Client && stage.has_certificates() {
             // The current certificates may not work for mTLS: etcd presents them to itself as a client.
             mounts.mutual = had.filter(|_| new.is_none()).map_or(s.cluster.tls.mutual, |had| had.mutual);
@@ -237,6 +238,7 @@ pub(crate) fn warnings(s: &ClusterSituation) -> Vec<ReasonMessage> {
         .chain(next_server_ca(s))
         .chain(transition::warning(s))
         .chain(transition::half_turned_off(s))
+        .chain(mtls_removal::notice(s))
         .collect()
 }
 
@@ -453,7 +455,9 @@ fn renewal(s: &ClusterSituation, port: Port) -> Option<Copy> {
     let renewed = |name: &String, copy: &Certificates| {
         let repairs = || repair::fixes_in_place(s, port) || repair::fixes_join(s, port, name, copy);
         let same = || unexpired(&copy.signed_by, s.now).eq(unexpired(&source.signed_by, s.now));
-        let safe = || same() && (forced || keeps_names(copy));
+        // The operator may have no other certificate to present while a removal of mTLS waits.
+        let keeps_login = || source.client_auth || port == Port::Peer || !mtls_removal::is_held(s);
+        let safe = || same() && (forced || keeps_names(copy)) && keeps_login();
         copy.id != source.id
             && copy.accepts(source, s.now)
             && (copy.has_expired(s.now) || safe() || repairs())

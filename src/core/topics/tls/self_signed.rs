@@ -1,20 +1,20 @@
 //! When the operator issues a certificate from its own CA, and when it rotates that CA.
 //!
-//! A certificate is renewed after two thirds of its validity. A CA is valid twenty times as long. After two thirds of that,
-//! the next CA is created and takes three steps: it is trusted, one certificate validity later it signs, and after another
-//! it alone is trusted. So a process that reloads its bundle once in that time never refuses another. Members load the
+//! A certificate is renewed after two thirds of its validity. A CA is valid twenty times as long. Near its end, the next CA
+//! is created and takes three steps: it is trusted, one [reload period](Signing::reload_period) later it signs, and after
+//! another it alone is trusted. So a process that reloads its files once in that time never refuses another. Members load the
 //! bundle only at start. So the next CA does not sign before all members trust it, and the previous CA stays trusted while
 //! any member presents its certificate.
 //!
 //! A CA is never replaced for not being valid yet: a clock that was set back would have everything reissued.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use crate::{
     action::{ClusterAction, ClusterDecision, unless_held},
     certificates::{
-        Ca, CaValidity, CertificateKind, Certificates, IssuanceStep, Issuer, Port, PortView, Signed, Signer,
-        Signing,
+        BACKDATED, Ca, CaValidity, CertificateKind, Certificates, IssuanceStep, Issuer, Port, PortView,
+        Signed, Signer, Signing,
     },
     condition::ReasonMessage,
     reason::Reason,
@@ -110,20 +110,27 @@ pub fn next(signing: &Signing, now: Time, may: impl Fn(IssuanceStep) -> bool) ->
             due.then_some(IssuanceStep::Certificate(*of)).filter(|signature| may(*signature))
         })
     };
-    succession(signer, signing.lifetime, now).filter(|signature| may(*signature)).or_else(certificate)
+    succession(signer, signing, now).filter(|signature| may(*signature)).or_else(certificate)
 }
 
-fn succession(signer: &Signer, lifetime: Duration, now: Time) -> Option<IssuanceStep> {
+fn succession(signer: &Signer, signing: &Signing, now: Time) -> Option<IssuanceStep> {
+    let period = signing.reload_period();
+    let needs_successor =
+        |from: Time, until: Time, at: Time| is_old(from, until, at) || until <= at + 2 * period;
+    // A CA that was replaced before its time was lost, or has leaked.
+    let had_its_time =
+        |ca: &Ca| ca.id == signer.now.id || needs_successor(ca.from, ca.until, signer.now.from + BACKDATED);
+    let overlap = 2 * if signer.trusts.iter().all(had_its_time) { period } else { signing.lifetime };
     // The CA expires before a new certificate would, as after months without an operator.
-    let ends = signer.now.until <= now + lifetime;
+    let ends = signer.now.until <= now + signing.lifetime;
     match &signer.next {
-        None if is_old(signer.now.from, signer.now.until, now) => Some(IssuanceStep::NextCa),
+        None if needs_successor(signer.now.from, signer.now.until, now) => Some(IssuanceStep::NextCa),
         None if signer.trusts.len() > 1
-            && (signer.distrusts_previous || now.since(signer.now.from) >= 2 * lifetime) =>
+            && (signer.distrusts_previous || now.since(signer.now.from) >= overlap) =>
         {
             Some(IssuanceStep::Retirement)
         }
-        Some(next) if next.from <= now && (ends || now.since(next.from) >= lifetime) => {
+        Some(next) if next.from <= now && (ends || now.since(next.from) >= period) => {
             Some(IssuanceStep::Succession)
         }
         _ => None,
@@ -136,11 +143,22 @@ fn is_old(from: Time, until: Time, now: Time) -> bool {
 }
 
 /// Whether the certificate is old, not valid yet, or from another CA.
-pub(crate) fn needs_renewal(certificate: &Certificates, signer: &Signer, now: Time) -> bool {
+fn needs_renewal(certificate: &Certificates, signer: &Signer, now: Time) -> bool {
     // A certificate that expires with its CA would not last longer if it were reissued.
     (certificate.until < signer.now.until && is_old(certificate.from, certificate.until, now))
         || certificate.from > now
         || certificate.signed_by.iter().all(|ca| ca.id != signer.now.id)
+}
+
+/// Whether a client's certificate needs a renewal, or would not last an application that reads it now for a reload period.
+pub fn needs_client_renewal(
+    certificate: &Certificates,
+    signing: &Signing,
+    signer: &Signer,
+    now: Time,
+) -> bool {
+    let ends_early = certificate.until < signer.now.until.min(now + signing.reload_period());
+    ends_early || needs_renewal(certificate, signer, now)
 }
 
 /// The Secret of a CA that is not valid yet: the clock was ahead when the CA was created.

@@ -182,11 +182,11 @@ async fn authentication_is_turned_on_whatever_step_an_earlier_attempt_has_failed
     for broken in STEPS {
         let fake = Fake::voter(1).await;
         fake.answer(broken, Answer::Fail(Code::Unavailable, "etcdserver: request timed out"));
-        operator(&fake, &["pw"]).session.set_password(id("pw"), &|| true).await.unwrap_err();
+        operator(&fake, &["pw"]).session.set_password(id("pw"), false, &|| true).await.unwrap_err();
         assert!(!fake.state.users.lock().unwrap().on);
         fake.answer(broken, Answer::Ok);
         let operator = operator(&fake, &["pw"]);
-        operator.session.set_password(id("pw"), &|| true).await.unwrap();
+        operator.session.set_password(id("pw"), false, &|| true).await.unwrap();
         assert_eq!(operator.session.login(), Login::Accepted(id("pw")), "{broken}");
         let users = fake.state.users.lock().unwrap();
         assert!(users.on && users.granted && users.role, "{broken}");
@@ -198,7 +198,7 @@ async fn authentication_is_turned_on_whatever_step_an_earlier_attempt_has_failed
 async fn a_root_that_somebody_else_has_made_gets_the_password_of_the_spec() {
     let fake = Fake::voter(1).await;
     fake.state.users.lock().unwrap().password = Some("theirs".to_owned());
-    operator(&fake, &["ours"]).session.set_password(id("ours"), &|| true).await.unwrap();
+    operator(&fake, &["ours"]).session.set_password(id("ours"), false, &|| true).await.unwrap();
     assert_eq!(fake.state.users.lock().unwrap().password.as_deref(), Some("ours"));
 }
 
@@ -206,11 +206,11 @@ async fn a_root_that_somebody_else_has_made_gets_the_password_of_the_spec() {
 async fn a_password_is_changed_with_the_former_one() {
     let fake = locked("old").await;
     let operator = operator(&fake, &["old", "new"]);
-    operator.session.set_password(id("new"), &|| true).await.unwrap();
+    operator.session.set_password(id("new"), false, &|| true).await.unwrap();
     assert_eq!(operator.session.login(), Login::Accepted(id("new")));
     assert!(operator.reader.probe(&fake.target()).await.serves());
     // It is there already, as after an answer that was lost.
-    operator.session.set_password(id("new"), &|| true).await.unwrap();
+    operator.session.set_password(id("new"), false, &|| true).await.unwrap();
     assert_eq!(fake.count("UserChangePassword"), 1);
 }
 
@@ -224,7 +224,7 @@ async fn a_password_that_is_in_no_secret_any_more_still_logs_in_and_gives_way_to
     operator.reader.list(&[fake.target()]).await.unwrap();
     assert_eq!(operator.session.login(), Login::Accepted(id("old")));
     assert_eq!(operator.session.accepted().map(|accepted| accepted.text).as_deref(), Some("old"));
-    operator.session.set_password(id("new"), &|| true).await.unwrap();
+    operator.session.set_password(id("new"), false, &|| true).await.unwrap();
     assert_eq!(operator.session.accepted().map(|accepted| accepted.text).as_deref(), Some("new"));
 }
 
@@ -241,7 +241,7 @@ async fn a_refused_password_is_reported_and_not_tried_again_before_there_is_anot
         );
     }
     assert_eq!((fake.count("Authenticate"), operator.session.login()), (1, Login::Refused));
-    operator.session.set_password(id("wrong"), &|| true).await.unwrap_err();
+    operator.session.set_password(id("wrong"), false, &|| true).await.unwrap_err();
     assert_eq!(fake.state.users.lock().unwrap().password.as_deref(), Some("right"));
     *operator.known.passwords.lock().unwrap() = vec!["right"];
     operator.reader.list(&[fake.target()]).await.unwrap();
@@ -295,7 +295,7 @@ async fn authentication_is_turned_on_where_its_writes_together_outlast_the_timeo
     for step in &STEPS[1..] {
         fake.answer(step, SLOW);
     }
-    operator(&fake, &["pw"]).session.set_password(id("pw"), &|| true).await.unwrap();
+    operator(&fake, &["pw"]).session.set_password(id("pw"), false, &|| true).await.unwrap();
     assert!(fake.state.users.lock().unwrap().on);
 }
 
@@ -303,7 +303,11 @@ async fn authentication_is_turned_on_where_its_writes_together_outlast_the_timeo
 async fn no_write_follows_the_loss_of_the_lease() {
     for (last, next) in STEPS.into_iter().zip(&STEPS[1..]) {
         let fake = Fake::voter(1).await;
-        operator(&fake, &["pw"]).session.set_password(id("pw"), &|| fake.count(last) == 0).await.unwrap_err();
+        operator(&fake, &["pw"])
+            .session
+            .set_password(id("pw"), false, &|| fake.count(last) == 0)
+            .await
+            .unwrap_err();
         assert_eq!((fake.count(last), fake.count(next)), (1, 0));
     }
 }
@@ -314,7 +318,7 @@ async fn a_change_with_a_token_that_etcd_has_forgotten_logs_in_again() {
     let operator = operator(&fake, &["old", "new"]);
     operator.reader.list(&[fake.target()]).await.unwrap();
     fake.state.users.lock().unwrap().tokens.clear();
-    operator.session.set_password(id("new"), &|| true).await.unwrap();
+    operator.session.set_password(id("new"), false, &|| true).await.unwrap();
     assert_eq!(fake.state.users.lock().unwrap().password.as_deref(), Some("new"));
 }
 
@@ -325,7 +329,7 @@ async fn an_attempt_to_turn_authentication_on_that_fails_does_not_say_that_it_is
         let fake = Fake::voter(1).await;
         fake.answer(broken, Answer::Fail(Code::Unavailable, "etcdserver: request timed out"));
         let operator = operator(&fake, &["pw"]);
-        operator.session.set_password(id("pw"), &|| true).await.unwrap_err();
+        operator.session.set_password(id("pw"), false, &|| true).await.unwrap_err();
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(10)).await;
         assert_eq!(operator.session.login(), Login::Unknown, "{broken}");
@@ -338,8 +342,8 @@ async fn no_password_and_no_token_is_ever_logged() {
     let (log, _guard) = Log::start();
     let fake = Fake::voter(1).await;
     let operator = operator(&fake, &["f0rmer", "s3cret"]);
-    operator.session.set_password(id("f0rmer"), &|| true).await.unwrap();
-    operator.session.set_password(id("s3cret"), &|| true).await.unwrap();
+    operator.session.set_password(id("f0rmer"), false, &|| true).await.unwrap();
+    operator.session.set_password(id("s3cret"), false, &|| true).await.unwrap();
     operator.reader.list(&[fake.target()]).await.unwrap();
     *operator.known.passwords.lock().unwrap() = vec!["wr0ng"];
     {
@@ -368,9 +372,9 @@ mod slow {
         let operator = operator(&fake, &["old", "new"]);
         fake.answer("UserAdd", SLOW);
         fake.answer("UserChangePassword", SLOW);
-        operator.session.set_password(id("old"), &|| true).await.unwrap();
+        operator.session.set_password(id("old"), false, &|| true).await.unwrap();
         fake.answer("Authenticate", SLOW);
-        operator.session.set_password(id("new"), &|| true).await.unwrap();
+        operator.session.set_password(id("new"), false, &|| true).await.unwrap();
         assert_eq!(operator.session.login(), Login::Accepted(id("new")));
     }
 }

@@ -83,7 +83,7 @@ mod smoke {
     use super::*;
 
     #[tokio::test]
-    async fn users_of_the_spec_get_and_lose_access_and_no_member_restarts() {
+    async fn users_of_the_spec_get_access_with_no_restart_and_lose_it_with_their_watches() {
         tls::on();
         let mut scene = Scene::new("users").await;
         auth::wish(&scene, ROOT).await;
@@ -127,11 +127,28 @@ mod smoke {
             "the next operator changes the password and nothing else"
         );
 
+        assert_eq!(pods.objects(), 3, "new users and passwords restart no member");
+
+        let mut watches = Vec::new();
+        for endpoint in etcd::endpoints(&scene, "db", true).await.values() {
+            let mut client = etcd::client(endpoint).await.unwrap();
+            let mut watch = client.watch("/app/k", None).await.unwrap();
+            let created = watch.message().await.unwrap().unwrap();
+            assert!(created.created() && !created.canceled(), "{created:?}");
+            watches.push((client, watch));
+        }
+        let began = std::time::Instant::now();
         scene.edit("db", json!({"spec": {"auth": {"users": []}}})).await;
+        for (_client, watch) in &mut watches {
+            let ends = async { while matches!(watch.message().await, Ok(Some(_))) {} };
+            tokio::time::timeout(LIMIT, ends).await.expect("the watch of a removed user ends");
+        }
+        println!("the last watch ended after {:?}", began.elapsed());
         answers(&scene, &put(SECOND), unknown).await;
         answers(&scene, "get /app/k", denied).await;
+        wait_condition_within(&scene, "db", [USERS_READY, "True", "UsersApplied", ""], LIMIT).await;
         converged(&scene, "db", 3, LIMIT).await;
-        assert_eq!(pods.objects(), 3, "users restart no member");
+        assert_eq!(pods.objects(), 6, "each member has restarted once");
         auth::nowhere_to_be_read(&scene, &[ROOT, FIRST, SECOND]).await;
         scene.finish().await;
     }

@@ -110,15 +110,15 @@ async fn the_life_of_a_password(version: &str) {
 
     let known = Arc::new(Known(Mutex::new(vec!["former"]), via_a.to_vec()));
     let session = Arc::new(Session::new(etcd(), known.clone()));
-    session.set_password(id("former"), &|| true).await.unwrap();
+    session.set_password(id("former"), false, &|| true).await.unwrap();
     assert_eq!(session.login(), Login::Accepted(id("former")));
     let refused = raw.get("any", None).await.unwrap_err();
     assert!(matches!(classify(&refused), EtcdFailure::Auth(..)), "{refused:?}");
     *known.0.lock().unwrap() = vec!["former", "new"];
-    session.set_password(id("new"), &|| true).await.unwrap();
+    session.set_password(id("new"), false, &|| true).await.unwrap();
     *known.0.lock().unwrap() = vec!["former"];
     let late = Session::new(etcd(), known.clone());
-    assert!(matches!(late.set_password(id("former"), &|| true).await, Err(EtcdFailure::Auth(..))));
+    assert!(matches!(late.set_password(id("former"), false, &|| true).await, Err(EtcdFailure::Auth(..))));
     assert_eq!(late.login(), Login::Refused);
     *known.0.lock().unwrap() = vec!["new"];
 

@@ -41,7 +41,7 @@ async fn operator(server: &Server, app: &'static str) -> (Arc<Session>, Users) {
     let reader = etcd().with_credentials(new(server.target())).into_reader();
     let list = reader.list(&[server.target()]).await.unwrap();
     let session = new(server.in_list(&list));
-    session.set_password(ID, &|| true).await.unwrap();
+    session.set_password(ID, false, &|| true).await.unwrap();
     (session.clone(), Users::new(etcd(), session))
 }
 
@@ -111,7 +111,7 @@ async fn the_life_of_a_user(version: &str) {
     assert!(may(&a, ROOT, "auth disable"));
     users.read(&spec, None).await.unwrap_err();
     assert_eq!(session.login(), Login::Unknown, "this makes the operator turn it on again");
-    session.set_password(ID, &|| true).await.unwrap();
+    session.set_password(ID, false, &|| true).await.unwrap();
     users.read(&spec, None).await.unwrap();
 }
 
@@ -146,7 +146,7 @@ async fn restored_data_keeps_its_root_and_loses_a_user_that_has_left_the_spec_si
     patiently(async || reader.linearizable_read(&b.target()).await, |_| true).await;
 
     let wrong = Session::new(etcd(), Arc::new(Known { root: "another", app: "", member: b.target() }));
-    wrong.set_password(ID, &|| true).await.unwrap_err();
+    wrong.set_password(ID, false, &|| true).await.unwrap_err();
     assert_eq!(wrong.login(), Login::Refused);
     assert_eq!(apply(&b, &app(Access::Read, true), "one").await, revision, "no user was changed");
     assert!(may(&b, "app:one", "get /a"));
