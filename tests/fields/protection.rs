@@ -216,6 +216,21 @@ fn members_keep_mtls_when_its_field_is_lost_until_that_is_confirmed() {
 }
 
 #[test]
+fn a_revoked_role_replaces_members_in_memory_and_a_granted_role_does_not() {
+    let auth = |roles: &[&str]| {
+        json!({"enabled": true, "rootCredentialsSecretRef": {"name": "a"}, "users": [{"name": "app", "roles": roles}],
+            "roles": [{"name": "reader", "permissions": [{"prefix": "/", "access": "read"}]}]})
+    };
+    let storage = json!({"medium": "Memory", "size": "1Gi", "whenDeleted": null});
+    let world = created(&json!({"auth": auth(&[]), "clients": null, "storage": storage}));
+    let (api, first) = (&world.api, pods(&world.api));
+    ready(&world, async |api| set(api, json!({"auth": auth(&["reader"])})).await);
+    assert_eq!(pods(api), first);
+    ready(&world, async |api| set(api, json!({"auth": auth(&[])})).await);
+    assert!(pods(api).is_disjoint(&first));
+}
+
+#[test]
 fn a_certificate_that_can_be_revoked_lasts_two_years() {
     let files = tls(&created(&json!({})).api, APP);
     let leaf =

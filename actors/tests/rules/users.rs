@@ -98,15 +98,6 @@ async fn with_on_delete_the_status_says_which_members_keep_revoked_watches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_in_memory_are_replaced_to_end_revoked_watches() {
-    let world = World::with_formed_spec(3, json!({"storage": {"medium": "Memory", "size": "1Gi"}})).await;
-    let before = pods(&world);
-    set_users(&world, "app");
-    world.until("each member is replaced", secs(300), |w| pods(w).is_disjoint(&before)).await;
-    until_reported(&world, Reason::UsersApplied).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_lost_member_is_replaced_while_users_cannot_be_changed() {
     let world = World::with_formed(3).await;
     set_users(&world, "first");
