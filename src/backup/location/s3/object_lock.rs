@@ -14,7 +14,6 @@ use object_store::{
     aws::{AwsAuthorizer, AwsCredentialProvider},
     client::{HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
 };
-use ring::digest::{Context, SHA256};
 
 #[derive(Debug)]
 pub(super) struct ContentMd5 {
@@ -26,6 +25,12 @@ pub(super) struct ContentMd5 {
 
 fn failed(error: impl std::error::Error + Send + Sync + 'static) -> HttpError {
     HttpError::new(HttpErrorKind::Unknown, error)
+}
+
+/// None unless the header is a SHA-256 in hex.
+fn decode_sha256(header: &HeaderValue) -> Option<Vec<u8>> {
+    let hex = header.to_str().ok().filter(|hex| hex.len() == 64)?;
+    (0..64).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).ok()).collect()
 }
 
 #[async_trait]
@@ -43,23 +48,20 @@ impl HttpService for ContentMd5 {
                 return answer;
             }
         }
-        let is_unsigned =
-            request.headers().get("x-amz-content-sha256").is_some_and(|it| it == "UNSIGNED-PAYLOAD");
+        // The first signature has hashed the payload, unless the payload is unsigned.
+        let sha256 = request.headers().get("x-amz-content-sha256").and_then(decode_sha256);
         // Frame by frame, because a copy of each part would double the memory of an upload.
         let (mut body, mut md5) = (request.body().clone(), Md5::new());
-        let mut sha256 = (!is_unsigned).then(|| Context::new(&SHA256));
         while let Some(frame) = body.frame().await {
-            let data = frame?.into_data().unwrap_or_default();
-            md5.update(&data);
-            sha256.iter_mut().for_each(|hash| hash.update(&data));
+            md5.update(frame?.into_data().unwrap_or_default());
         }
         let md5 = HeaderValue::try_from(STANDARD.encode(md5.finalize())).map_err(failed)?;
         request.headers_mut().insert("content-md5", md5);
         // The header must be signed.
         let credential = self.credentials.get_credential().await.map_err(failed)?;
         AwsAuthorizer::new(&credential, "s3", &self.region)
-            .with_sign_payload(!is_unsigned)
-            .try_authorize(&mut request, sha256.map(Context::finish).as_ref().map(AsRef::as_ref))
+            .with_sign_payload(sha256.is_some())
+            .try_authorize(&mut request, sha256.as_deref())
             .map_err(failed)?;
         self.client.execute(request).await
     }
