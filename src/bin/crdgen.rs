@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use etcd_operator_api::{CrdError, crd_file_name, crds, examples};
+use etcd_operator_kubernetes::client::yaml;
 use serde_json::Value;
 
 #[derive(Debug, thiserror::Error)]
@@ -18,8 +19,8 @@ enum Error {
     Crd(#[from] CrdError),
     #[error("a manifest cannot be written as JSON")]
     Json(#[source] serde_json::Error),
-    #[error("{file} cannot be written as YAML")]
-    Yaml { file: String, source: serde_yaml_ng::Error },
+    #[error("{file} cannot be written as YAML: {why}")]
+    Yaml { file: String, why: String },
     #[error("cannot write {}; check that the directory may be written", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error("usage: crdgen [directory for the CRDs]")]
@@ -85,7 +86,7 @@ fn example_files() -> Result<Vec<File>, Error> {
 }
 
 fn yaml(file: &str, value: &Value) -> Result<String, Error> {
-    serde_yaml_ng::to_string(value).map_err(|source| Error::Yaml { file: file.to_owned(), source })
+    yaml::to_string(value).map_err(|why| Error::Yaml { file: file.to_owned(), why })
 }
 
 fn write_all(directory: &Path, files: Vec<File>) -> Result<(), Error> {

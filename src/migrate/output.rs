@@ -4,6 +4,7 @@ use std::{fmt::Write as _, io};
 
 use etcd_operator_api::printable;
 use etcd_operator_kubectl::Failure;
+use etcd_operator_kubernetes::client::yaml;
 
 use crate::args::{Options, Output};
 use crate::plan::Plan;
@@ -47,7 +48,7 @@ pub(crate) fn show(
             return Ok(writeln!(out, "{data}")?);
         }
         Output::Yaml => {
-            let data = serde_yaml_ng::to_string(plans).map_err(|e| unwritable(e.to_string()))?;
+            let data = yaml::to_string(&plans).map_err(unwritable)?;
             return Ok(write!(out, "{data}")?);
         }
         Output::Text => {}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_operator_kubernetes::client::{error::ApiFailure, rbac::missing};
+use etcd_operator_kubernetes::client::{error::ApiFailure, rbac::missing, yaml};
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::Client;
 
@@ -11,7 +11,7 @@ const MANIFEST: &str = include_str!("../../deploy/kustomize/base/operator.yaml")
 
 /// The rules of the manifest's ClusterRole or Role.
 fn rules(kind: &str) -> Vec<PolicyRule> {
-    let objects = MANIFEST.split("\n---\n").filter_map(|text| serde_yaml_ng::from_str(text).ok());
+    let objects = MANIFEST.split("\n---\n").filter_map(|text| yaml::from_str(text).ok());
     let roles = objects.filter(|object: &serde_json::Value| object["kind"] == kind);
     roles
         .filter_map(|mut role| serde_json::from_value::<Vec<PolicyRule>>(role["rules"].take()).ok())

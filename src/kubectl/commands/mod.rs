@@ -36,6 +36,7 @@ mod volumes;
 mod wait;
 
 use etcd_operator_api::EtcdCluster;
+use etcd_operator_kubernetes::client::yaml;
 use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
@@ -158,13 +159,13 @@ struct Frame {
 }
 
 fn render(frame: &Frame, format: Format) -> Result<Text, Failure> {
-    let failed = |why: &dyn std::error::Error| Failure::refused(format!("cannot format the output: {why}"));
+    let failed = |why: &dyn std::fmt::Display| Failure::refused(format!("cannot format the output: {why}"));
     match format {
         Format::Table | Format::Wide => Ok(frame.text.clone()),
         Format::Json => {
             Ok(Text::from(serde_json::to_string_pretty(&frame.data).map_err(|e| failed(&e))?) + "\n")
         }
-        Format::Yaml => serde_yaml_ng::to_string(&frame.data).map(Text::from).map_err(|e| failed(&e)),
+        Format::Yaml => yaml::to_string(&frame.data).map(Text::from).map_err(|why| failed(&why)),
     }
 }
 

@@ -15,6 +15,7 @@ pub mod rbac;
 pub(crate) mod request_times;
 pub(crate) mod retry_after;
 pub mod supervisor;
+pub mod yaml;
 
 use std::{future::Future, path::Path, time::Duration};
 

@@ -5,7 +5,7 @@ use etcd_operator_api::{
     Reason, SnapshotRetention, conditions, labels,
 };
 use etcd_operator_backup::check_recipients;
-use etcd_operator_kubernetes::client::by_name;
+use etcd_operator_kubernetes::client::{by_name, yaml};
 use k8s_openapi::api::core::v1::{LocalObjectReference, PersistentVolumeClaim};
 use kube::{ResourceExt as _, api::PostParams, runtime::watcher};
 
@@ -56,8 +56,7 @@ pub(super) async fn run(
     schedule.metadata.namespace = Some(namespace.clone());
     if arguments.dry_run {
         note.iter().try_for_each(|note| screen.println(format!("# {note}")))?;
-        let manifest = serde_yaml_ng::to_string(&schedule);
-        return screen.write(&manifest.map_err(|error| Failure::refused(error.to_string()))?);
+        return screen.write(yaml::to_string(&schedule).map_err(Failure::refused)?);
     }
     handover::check_operator(kubernetes).await?;
     if let Some(claim) = schedule.spec.destination.pvc.as_ref().map(|pvc| &pvc.claim_name) {

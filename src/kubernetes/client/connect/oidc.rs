@@ -156,13 +156,6 @@ fn rewrite(user: &UserEntry, values: &[(&str, &str)]) -> io::Result<()> {
     let config = entry.and_then(|entry| entry.pointer_mut("/user/auth-provider/config")?.as_object_mut());
     let Some(config) = config else { return Ok(()) };
     config.extend(values.iter().map(|&(key, value)| (key.to_owned(), value.into())));
-    // Folded lines would hide a token from scripts that grep for it.
-    let yaml = |document| {
-        serde_saphyr::to_string_with_options(
-            document,
-            serde_saphyr::ser_options! { prefer_block_scalars: false },
-        )
-    };
-    let texts: Result<Vec<_>, _> = documents.iter().map(yaml).collect();
-    fs::write(&user.file, texts.map_err(|error| io::Error::other(error.to_string()))?.join("---\n"))
+    let texts: Result<Vec<_>, _> = documents.iter().map(crate::client::yaml::to_string).collect();
+    fs::write(&user.file, texts.map_err(io::Error::other)?.join("---\n"))
 }
