@@ -44,8 +44,8 @@ pub struct RestoreSource {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_missing_hash: bool,
 
-    /// Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
-    /// although this cluster has neither mTLS nor auth.
+    /// Accept the backup of a cluster with client TLS although this cluster has none, the backup of a cluster with mTLS
+    /// although this cluster has neither mTLS nor auth, or keys that were written under auth although this cluster has none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_plaintext: bool,
 

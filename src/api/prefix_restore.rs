@@ -64,7 +64,7 @@ pub struct EtcdPrefixRestoreSpec {
     pub existing_keys: Option<ExistingKeys>,
 
     /// A key that a client has written after this revision is left alone. Absent means the revision at which the restore begins.
-    /// Once etcd has compacted this revision, a key that was deleted after it can return.
+    /// Once etcd has compacted this revision, the restore needs the cluster's continuous backup as its source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub keep_writes_after: Option<i64>,

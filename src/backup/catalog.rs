@@ -13,7 +13,7 @@ use std::sync::Arc;
 use chrono::NaiveDateTime;
 use etcd_operator_core::{
     ids::ClusterId,
-    kinds::windows::{Base, Point, Span},
+    kinds::windows::{Base, Point, Span, sort_snapshots},
     time::Time,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -63,6 +63,8 @@ pub struct StoredSnapshot {
     /// None without an entry.
     pub(crate) checksum: Option<String>,
     pub(crate) protection: Protection,
+    /// When the file was written, by the store's clock.
+    stored: Time,
     cluster_created: Option<Time>,
     origin: Option<u32>,
     recovery: u64,
@@ -99,7 +101,13 @@ impl StoredSnapshot {
     async fn read(folder: &dyn Folder, listed: Listed) -> Result<Option<Self>, Failure> {
         // A copy of the folder has other modification times.
         let time = scheduled(&listed.path).map_or(listed.modified, |(_, due)| due);
-        let found = Self { file: listed.path, bytes: listed.size, time, ..Default::default() };
+        let found = Self {
+            file: listed.path,
+            bytes: listed.size,
+            time,
+            stored: listed.modified,
+            ..Default::default()
+        };
         let entry = match Entry::read(folder, &found.file, found.bytes).await {
             Err(Failure::Permanent(doubt)) => {
                 return Ok(Some(Self { doubt: Some(doubt), time: listed.modified, ..found }));
@@ -194,7 +202,8 @@ impl Catalog {
         let reads: Vec<_> = files.into_iter().map(|file| StoredSnapshot::read(&*folder, file)).collect();
         let read: Vec<Option<StoredSnapshot>> = stream::iter(reads).buffered(PARALLEL).try_collect().await?;
         let mut snapshots: Vec<StoredSnapshot> = read.into_iter().flatten().collect();
-        snapshots.sort_by(|a, b| (a.time, &a.file).cmp(&(b.time, &b.file)));
+        snapshots.sort_by(|a, b| a.file.cmp(&b.file));
+        sort_snapshots(&mut snapshots, time::now(), |found| (found.base(), found.stored));
         let chains = Chains::read(&*folder, &chains::names(&*folder).await?, checked).await?;
         let wanted = settings.trimmed("RESTORE_CLUSTER");
         let mut catalog = Self {

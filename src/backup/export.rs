@@ -95,7 +95,7 @@ pub(crate) async fn write(
             rebuilt?
         }
     };
-    snapshot.protection.check(&fetched.source, settings)?;
+    catalog.find_protection(plan, snapshot).await?.check(&fetched.source, settings)?;
     fetched.remarks.extend(snapshot.cluster_id.map(|id| format!(". It is from cluster {id}")));
     if let Some(run) = plan.run {
         fetched.remarks += &users::describe(&*catalog.folder, run, file, snapshot.time, time).await?;

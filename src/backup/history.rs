@@ -177,6 +177,13 @@ impl History {
         )
     }
 
+    /// Drops all but the run that reaches furthest, and returns its span.
+    pub(crate) fn keep_last_run(&mut self) -> Option<Span> {
+        let runs = std::mem::take(&mut self.chains.runs);
+        self.chains.runs.extend(runs.into_iter().max_by_key(|run| (run.span.recovery, run.span.to.revision)));
+        self.chains.runs.first().map(|run| run.span)
+    }
+
     /// What cannot be read at its end, so that later writes may be hidden.
     pub fn damaged_end(&self) -> Option<String> {
         self.chains.damaged_since(self.ends().1.time)

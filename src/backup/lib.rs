@@ -50,7 +50,7 @@ mod users;
 mod verify;
 
 pub use audit::{Audit, Progress, audit};
-pub use catalog::{Catalog, StoredSnapshot, choice::Choice};
+pub use catalog::{Catalog, StoredSnapshot, choice::Choice, plan::STORED_WITHIN, protection::Protection};
 pub use export::{export, parse_target};
 pub use failure::Failure;
 pub use inspect::{Inspected, inspect};

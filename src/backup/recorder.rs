@@ -43,6 +43,8 @@ pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<Strin
         recovery: number("RECOVERY").unwrap_or_default(),
         interval: Duration::from_secs(seconds),
         packing: Packing { compressed: true, ..Packing::read(env()) },
+        client_tls: optional("CLUSTER_CLIENT_TLS"),
+        auth: env().is_true("CLUSTER_AUTH"),
     };
     // A bad key is named now, and not at the first write.
     config.packing.begin()?;

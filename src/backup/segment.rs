@@ -60,6 +60,13 @@ pub(crate) struct Header {
     /// The revision of users and roles, as last read. 0 if it is unknown, or authentication is off.
     #[serde(default)]
     pub(crate) auth_revision: u64,
+    /// `None`, `Server` or `Mutual`: what the client port asked for when the recorder read these revisions. Absent in segments of
+    /// earlier releases.
+    #[serde(default, rename = "clientTLS", skip_serializing_if = "Option::is_none")]
+    pub(crate) client_tls: Option<String>,
+    /// Whether the spec had authentication then. `auth_revision` shows that only seconds later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) auth: bool,
     /// A member's ID, and its `dbSizeInUse` at about revision `last`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) in_use: Option<(u64, u64)>,

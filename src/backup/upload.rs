@@ -76,6 +76,7 @@ impl Destination {
             optional("KUBE_ROOT_CA").map(|ca| ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()));
         entry.origin = root_ca.and_then(|hash| hash.as_ref().first_chunk().copied()).map(u32::from_be_bytes);
         entry.client_tls = optional("CLUSTER_CLIENT_TLS");
+        entry.auth = env().is_true("CLUSTER_AUTH");
         if let Some(spec) = optional("CLUSTER_SPEC") {
             entry.set_spec(&spec, &self.packing)?;
         }

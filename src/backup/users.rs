@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The revision of users and roles in a database. 0 if authentication is off.
-fn revision(database: &Path) -> u64 {
+pub(crate) fn revision(database: &Path) -> u64 {
     let read = |key: &[u8]| bolt::value(&File::open(database).ok()?, b"auth", key).ok().flatten();
     let revision = read(b"authRevision").filter(|_| read(b"authEnabled").as_deref() == Some(&[1]));
     revision.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes)

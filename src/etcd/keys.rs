@@ -1,12 +1,12 @@
 //! Reads and writes the keys of one prefix, in requests that stay small for the agent and for etcd.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use etcd_client::{
     Compare, CompareOp, DeleteOptions, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, PutOptions,
     ResponseHeader, Txn, TxnOp, TxnOpResponse,
 };
-use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
+use etcd_operator_core::etcd::{EtcdFailure, MemberStatus, Refusal};
 
 use crate::{
     classify::KeysFailure,
@@ -23,6 +23,8 @@ const PAGE_KEYS: usize = 32;
 const PAGE_BYTES: usize = 2 << 20;
 /// A range with more keys than this is narrowed, because etcd counts the whole range for each page.
 const WIDE_RANGE: i64 = 1_000;
+/// As the start or the end of a range, this key leaves that side open.
+const UNBOUNDED: &[u8] = &[0];
 
 /// A key with its value.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -33,25 +35,28 @@ pub struct Entry {
     pub value: Vec<u8>,
     /// ID of its lease. 0 if it has none.
     pub lease: i64,
-    /// The TTL in seconds with which a write grants the lease if it is missing. 0 after a read.
+    /// The TTL in seconds that the lease was granted with. 0 after a read from etcd.
     pub ttl: i64,
     /// The revision of its last change. 0 if it does not exist, or was not read from etcd.
     pub revision: i64,
+    /// The revision of its creation. 0 if it was not read from etcd.
+    pub created: i64,
 }
 
 impl Entry {
     fn of(pair: KeyValue) -> Self {
-        let (lease, revision) = (pair.lease(), pair.mod_revision());
+        let (lease, revision, created) = (pair.lease(), pair.mod_revision(), pair.create_revision());
         let (key, value) = pair.into_key_value();
-        Self { key, value, lease, ttl: 0, revision }
-    }
-
-    fn options(&self) -> Option<PutOptions> {
-        Some(PutOptions::new().with_lease(self.lease))
+        Self { key, value, lease, ttl: 0, revision, created }
     }
 
     fn put(&self) -> TxnOp {
-        TxnOp::put(self.key.clone(), self.value.clone(), self.options())
+        TxnOp::put(self.key.clone(), self.value.clone(), Some(PutOptions::new().with_lease(self.lease)))
+    }
+
+    /// The condition that the key still has the revision of this entry.
+    fn is_unchanged(&self) -> Compare {
+        Compare::mod_revision(self.key.clone(), CompareOp::Equal, self.revision)
     }
 
     /// The smallest key after this one.
@@ -60,17 +65,6 @@ impl Entry {
         key.push(0);
         key
     }
-}
-
-/// What a transaction does with entries, which are in the order of their keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Edit {
-    /// Writes them.
-    Put,
-    /// Writes them if there is no key from the first to the last.
-    Create,
-    /// Deletes all keys from the first to the last.
-    Delete,
 }
 
 /// A write that applies only while the key still has the revision of its entry.
@@ -90,19 +84,22 @@ impl Swap {
     }
 }
 
-/// The result of a transaction of [`Swap`]s.
+/// The result of a [`Swap`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Swapped {
-    /// All are applied, at this revision.
-    Done(i64),
-    /// None is applied. For each of them, whether its key has another revision.
-    Conflicts(Vec<bool>),
-    /// None is applied, because a lease has ended.
+    /// It is applied.
+    Done,
+    /// Its key has another revision.
+    Conflict,
+    /// The key of the fence has another revision.
+    Fenced,
+    /// Its lease does not exist.
     LeaseMissing,
 }
 
-/// The cursor of a paged read of one prefix.
+/// The cursor of a paged read of one prefix. The empty prefix has all keys.
 pub struct Scan {
-    /// The revision at which all keys are read.
+    /// The revision at which the keys are read.
     pub revision: i64,
     /// The number of keys.
     pub count: u64,
@@ -111,6 +108,7 @@ pub struct Scan {
     prefix_length: usize,
     from: Vec<u8>,
     limit: usize,
+    is_finished: bool,
 }
 
 impl Scan {
@@ -120,15 +118,18 @@ impl Scan {
             count,
             stem: prefix.into(),
             prefix_length: prefix.len(),
-            from: prefix.into(),
+            from: if prefix.is_empty() { UNBOUNDED.into() } else { prefix.into() },
             limit: 1,
+            is_finished: false,
         }
     }
 
     /// The smallest key after all that begin with the stem. None at the end of the scan.
     fn end(&self) -> Option<Vec<u8>> {
         // The prefix is text, so it never ends with 0xFF.
-        let last = self.stem.iter().rposition(|byte| *byte < u8::MAX)?;
+        let Some(last) = self.stem.iter().rposition(|byte| *byte < u8::MAX) else {
+            return (self.prefix_length == 0 && !self.is_finished).then(|| UNBOUNDED.into());
+        };
         (last + 1 >= self.prefix_length).then(|| [&self.stem[..last], &[self.stem[last] + 1]].concat())
     }
 
@@ -140,6 +141,7 @@ impl Scan {
         } else {
             // A stem that ends with 0xFF has the same end as the stem without that byte, so both are done.
             self.stem.truncate(end.len() - 1);
+            self.is_finished = end == UNBOUNDED;
             self.from = end;
         }
         if let Some(largest) = page.iter().map(|entry| entry.key.len() + entry.value.len()).max() {
@@ -256,6 +258,16 @@ impl Keys {
         Ok(None)
     }
 
+    /// Like [`Self::page`], but after a compaction the scan goes on at the current revision.
+    pub async fn page_across_compactions(&self, scan: &mut Scan) -> Result<Option<Vec<Entry>>, EtcdFailure> {
+        loop {
+            match self.page(scan).await {
+                Err(EtcdFailure::Refused(Refusal::Compacted)) => scan.revision = self.revision().await?,
+                page => return page,
+            }
+        }
+    }
+
     /// The TTL in seconds that a lease was granted with. 0 if the lease has expired.
     pub async fn ttl(&self, lease: i64) -> Result<i64, EtcdFailure> {
         let call = |rpc: Rpc| async move { rpc.client().await?.lease_time_to_live(lease, None).await };
@@ -269,23 +281,21 @@ impl Keys {
         Ok(self.connection.call(Rpc::leases).await?.into_iter().collect())
     }
 
-    /// Applies all of `swaps` or none.
-    pub async fn swap(&self, swaps: &[Swap]) -> Result<Swapped, EtcdFailure> {
-        let entries = || swaps.iter().map(Swap::entry);
+    /// Applies `swap` in a revision of its own. With `fenced`, the key of its first entry must have that entry's revision, and the
+    /// same transaction writes its second entry.
+    pub async fn swap(&self, swap: &Swap, fenced: Option<(&Entry, &Entry)>) -> Result<Swapped, EtcdFailure> {
+        let (fence, companion) = fenced.unzip();
         let call = |rpc: Rpc| async move {
-            let is_unchanged =
-                |entry: &Entry| Compare::mod_revision(entry.key.clone(), CompareOp::Equal, entry.revision);
-            let write = |swap: &Swap| match swap {
+            let write = match swap {
                 Swap::Put(entry) => entry.put(),
                 Swap::Delete(entry) => TxnOp::delete(entry.key.clone(), None),
             };
             let read =
                 |entry: &Entry| TxnOp::get(entry.key.clone(), Some(GetOptions::new().with_keys_only()));
             let txn = Txn::new()
-                .when(Vec::from_iter(entries().map(is_unchanged)))
-                .and_then(Vec::from_iter(swaps.iter().map(write)))
-                // A single swap needs no read, and may have no room for one.
-                .or_else(Vec::from_iter(entries().filter(|_| swaps.len() > 1).map(read)));
+                .when(Vec::from_iter([swap.entry()].into_iter().chain(fence).map(Entry::is_unchanged)))
+                .and_then(Vec::from_iter([write].into_iter().chain(companion.map(Entry::put))))
+                .or_else(Vec::from_iter(fence.map(read)));
             rpc.client().await?.txn(txn).await
         };
         let answer = match self.connection.call(call).await {
@@ -295,89 +305,56 @@ impl Keys {
             answer => answer?,
         };
         if answer.succeeded() {
-            return Ok(Swapped::Done(answer.header().map_or(0, ResponseHeader::revision)));
+            return Ok(Swapped::Done);
         }
-        let reads = answer.op_responses();
-        let has_changed = |(n, entry): (usize, &Entry)| match reads.get(n) {
-            Some(TxnOpResponse::Get(read)) => {
-                read.kvs().first().map_or(0, KeyValue::mod_revision) != entry.revision
-            }
-            _ => true,
+        let fenced_at = match answer.op_responses().first() {
+            Some(TxnOpResponse::Get(read)) => read.kvs().first().map(KeyValue::mod_revision),
+            _ => None,
         };
-        Ok(Swapped::Conflicts(entries().enumerate().map(has_changed).collect()))
+        Ok(if fenced_at == fence.map(|fence| fence.revision) { Swapped::Conflict } else { Swapped::Fenced })
     }
 
-    /// Size of the largest database file among the voters. One voter at its quota stops writes for all.
-    pub async fn largest_file(&self) -> Result<u64, EtcdFailure> {
+    /// The most bytes that a voter's database has in use. One voter at its quota stops writes for all.
+    pub async fn bytes_in_use(&self) -> Result<u64, EtcdFailure> {
         let all = self.others.iter().chain([&self.connection]).map(|voter| voter.call(Rpc::status));
         let all = futures::future::try_join_all(all).await?;
-        Ok(all.iter().map(|status| status.db_size).max().unwrap_or_default())
+        Ok(all.iter().map(|status| status.db_size_in_use).max().unwrap_or_default())
     }
 
-    /// Edits `entries` and writes `fence` in one transaction, if the key of `fence` was last changed at `revision` (0 if it
-    /// does not exist). Returns the new revision. None if a condition did not hold.
-    pub async fn commit(
-        &self,
-        fence: &Entry,
-        revision: i64,
-        edit: Edit,
-        entries: &[Entry],
-    ) -> Result<Option<i64>, EtcdFailure> {
-        let written: &[Entry] = if edit == Edit::Delete { &[] } else { entries };
+    /// Writes `fence` and `entries` in one transaction, if the key of `fence` still has its revision. Returns the new revision.
+    /// None if it has another.
+    pub async fn commit(&self, fence: &Entry, entries: &[Entry]) -> Result<Option<i64>, EtcdFailure> {
         let call = |rpc: Rpc| async move {
-            let mut conditions = vec![Compare::mod_revision(fence.key.clone(), CompareOp::Equal, revision)];
-            let mut operations: Vec<TxnOp> = written.iter().chain([fence]).map(Entry::put).collect();
-            if let Some((first, last)) = entries.first().zip(entries.last()) {
-                let (from, end) = (first.key.clone(), last.after());
-                match edit {
-                    Edit::Put => {}
-                    Edit::Create => {
-                        conditions.push(Compare::version(from, CompareOp::Equal, 0).with_range(end))
-                    }
-                    Edit::Delete => {
-                        operations.push(TxnOp::delete(from, Some(DeleteOptions::new().with_range(end))))
-                    }
-                }
-            }
-            rpc.client().await?.txn(Txn::new().when(conditions).and_then(operations)).await
+            let puts = Vec::from_iter(entries.iter().chain([fence]).map(Entry::put));
+            rpc.client().await?.txn(Txn::new().when([fence.is_unchanged()]).and_then(puts)).await
         };
-        let answer = self.with_leases(written, call).await?;
+        let answer = self.connection.call(call).await?;
         Ok(answer.header().map(ResponseHeader::revision).filter(|_| answer.succeeded()))
     }
 
-    /// Writes an entry that is too large for a transaction.
-    pub async fn put(&self, entry: &Entry) -> Result<(), EtcdFailure> {
-        let call = |rpc: Rpc| async move {
-            rpc.client().await?.put(entry.key.clone(), entry.value.clone(), entry.options()).await
-        };
-        self.with_leases(std::slice::from_ref(entry), call).await.map(drop)
+    /// Writes a key without a condition or a lease.
+    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), EtcdFailure> {
+        let call = |rpc: Rpc| async move { rpc.client().await?.put(key, value, None).await };
+        self.connection.call(call).await.map(drop)
     }
 
-    /// Makes a write. If etcd reports a missing lease, it has applied nothing: grants the leases of `entries` and retries.
-    async fn with_leases<T, F>(&self, entries: &[Entry], write: impl Fn(Rpc) -> F) -> Result<T, EtcdFailure>
-    where
-        F: Future<Output = Result<T, etcd_client::Error>>,
-    {
-        let leased = entries.iter().filter(|entry| entry.lease != 0);
-        let leases: BTreeMap<i64, i64> = leased.map(|entry| (entry.lease, entry.ttl)).collect();
-        // An older lease may expire while the others are granted.
-        for _ in 0..3 {
-            match self.connection.call(&write).await {
-                Err(failure) if KeysFailure::of(&failure) == Some(KeysFailure::LeaseMissing) => {}
-                answer => return answer,
-            }
-            for (&id, &ttl) in &leases {
-                let options = LeaseGrantOptions::new().with_id(id);
-                let grant =
-                    |rpc: Rpc| async move { rpc.client().await?.lease_grant(ttl, Some(options)).await };
-                if let Err(failure) = self.connection.call(grant).await
-                    && KeysFailure::of(&failure) != Some(KeysFailure::LeaseExists)
-                {
-                    return Err(failure);
-                }
-            }
+    /// Deletes all keys under `prefix`.
+    pub async fn delete_prefix(&self, prefix: &str) -> Result<(), EtcdFailure> {
+        let call = |rpc: Rpc| async move {
+            rpc.client().await?.delete(prefix, Some(DeleteOptions::new().with_prefix())).await
+        };
+        self.connection.call(call).await.map(drop)
+    }
+
+    /// Grants the lease with this ID for `ttl` seconds, unless it exists.
+    pub async fn grant(&self, id: i64, ttl: i64) -> Result<(), EtcdFailure> {
+        let call = |rpc: Rpc| async move {
+            rpc.client().await?.lease_grant(ttl, Some(LeaseGrantOptions::new().with_id(id))).await
+        };
+        match self.connection.call(call).await {
+            Err(failure) if KeysFailure::of(&failure) != Some(KeysFailure::LeaseExists) => Err(failure),
+            _ => Ok(()),
         }
-        self.connection.call(&write).await
     }
 }
 
@@ -402,6 +379,23 @@ mod tests {
         }
         assert!(read == wanted, "{} of {} keys", read.len(), wanted.len());
         counted
+    }
+
+    #[test]
+    fn the_empty_prefix_has_every_key_once() {
+        let keys = [0, b'a', 0xFF]
+            .into_iter()
+            .flat_map(|first| (0..3_000_u16).map(move |n| [&[first][..], &n.to_be_bytes()].concat()));
+        let (all, mut scan, mut read) = (Vec::from_iter(keys), Scan::new("", 1, 0), Vec::new());
+        while let Some(end) = scan.end() {
+            let is_within = |key: &&Vec<u8>| **key >= scan.from && (end == UNBOUNDED || **key < end);
+            let range = Vec::from_iter(all.iter().filter(is_within).cloned());
+            let keys = range.iter().take(scan.limit).cloned();
+            let page = Vec::from_iter(keys.map(|key| Entry { key, ..Entry::default() }));
+            scan.advance(&page, range.len() > page.len(), range.len() as i64, end);
+            read.extend(page.into_iter().map(|entry| entry.key));
+        }
+        assert!(read == all, "{} of {} keys", read.len(), all.len());
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub use credentials::{Credentials, Token};
 pub use dial::{Certificates, Deadlines, Dialer};
 pub use etcd::{Clock, Etcd};
 pub use history::{Changes, Event, History, KeyValue, Watch};
-pub use keys::{Edit, Entry, Keys, LARGEST_ENTRY, Scan, Swap, Swapped};
+pub use keys::{Entry, Keys, LARGEST_ENTRY, Scan, Swap, Swapped};
 pub use maintenance::{AlarmMember, Chunk, Snapshot};
 pub use metrics::CallObserver;
 pub use ports::{

@@ -3,8 +3,16 @@
 use etcd_operator_api::{
     EtcdSnapshot, EtcdSnapshotSchedule, Reason, RestorableWindow, SnapshotArtifact, SnapshotPhase, conditions,
 };
-use etcd_operator_core::{diagnosis::BackupView, time::Time};
-use etcd_operator_kubernetes::convert::{diagnosis, time::from_api};
+use etcd_operator_core::{
+    diagnosis::BackupView,
+    kinds::windows::{Base, Point, sort_snapshots},
+    time::Time,
+};
+use etcd_operator_kubernetes::convert::{
+    diagnosis,
+    time::{from_api, from_timestamp},
+};
+use k8s_openapi::jiff::Timestamp;
 use kube::{ResourceExt as _, api::ListParams};
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +98,13 @@ impl Backups {
             Some(Stored { object, artifact: status.artifact.as_ref()?, time })
         }
         let mut all: Vec<_> = self.snapshots.iter().filter_map(stored).collect();
-        all.sort_by_key(|it| it.time);
+        sort_snapshots(&mut all, from_timestamp(Timestamp::now()), |it| {
+            let (id, revision) = (it.artifact.cluster_id.as_ref(), it.artifact.revision);
+            let cluster = revision.and(id).and_then(|id| id.parse().ok());
+            let point = Point { revision: revision.unwrap_or_default(), time: it.time };
+            let created = it.object.metadata.creation_timestamp.as_ref().map_or(it.time, from_api);
+            (Base { created: None, origin: None, cluster, recovery: 0, point }, created)
+        });
         all
     }
 

@@ -3,7 +3,7 @@
 use etcd_operator_core::{kinds::windows::Target, time::Time};
 use serde_json::Value;
 
-use super::{Catalog, StoredSnapshot, entry::Entry};
+use super::{Catalog, StoredSnapshot, entry::Entry, protection::Protection};
 use crate::{failure::Failure, keys::Identities, location, settings::Settings};
 
 /// What a target leads to.
@@ -19,6 +19,8 @@ pub struct Choice {
     pub revision: Option<i64>,
     /// A time at which the cluster had that data. None if only the segments can tell.
     pub time: Option<Time>,
+    /// How the cluster protected that data.
+    pub protection: Protection,
 }
 
 impl Catalog {
@@ -50,6 +52,7 @@ impl Catalog {
             has_segments: plan.run.is_some() && plan.revision.is_some(),
             revision: plan.revision.or(snapshot.revision),
             time: plan.time,
+            protection: self.find_protection(&plan, snapshot).await?,
         })
     }
 

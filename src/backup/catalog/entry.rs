@@ -70,6 +70,9 @@ pub(crate) struct Entry {
     /// `None`, `Server` or `Mutual`: what the cluster's client port asked for. Absent if that is not known.
     #[serde(rename = "clientTLS", skip_serializing_if = "Option::is_none")]
     pub(crate) client_tls: Option<String>,
+    /// Whether the cluster had authentication. Only for the file of a prefix: a database says so itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) auth: bool,
     /// The EtcdCluster's spec. See src/api/recorded_spec.rs.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_spec: Option<Value>,
@@ -105,6 +108,7 @@ impl Entry {
             recipients,
             hash_kv: None,
             client_tls: None,
+            auth: false,
             cluster_spec: None,
             encrypted_cluster_spec: None,
             artifact,

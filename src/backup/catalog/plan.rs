@@ -1,6 +1,6 @@
 //! Turns a target into a snapshot, and the segments to apply to it. A target that cannot be met exactly is refused.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cmp::Ordering, collections::BTreeSet, time::Duration};
 
 use etcd_operator_core::{
     ids::ClusterId,
@@ -26,7 +26,7 @@ const SHOWN: usize = 3;
 /// How much older than its target a state may be. Marks are a second apart, unless the recorder or the cluster was away.
 pub(crate) const PRECISION: Duration = Duration::from_secs(5);
 /// A recorder stores the marks of an idle cluster once a minute.
-const STORED_WITHIN: Duration = Duration::from_secs(65);
+pub const STORED_WITHIN: Duration = Duration::from_secs(65);
 
 #[derive(Default)]
 pub(crate) struct Plan<'a> {
@@ -89,7 +89,8 @@ impl Catalog {
         self.rewound = true;
         let is_later = |found: &mut StoredSnapshot| {
             let is_copy = found.file.contains("-before-restore.db") && found.cluster_id == replaces;
-            is_copy || found.time > requested
+            // A date in the future is wrong, so the store's clock counts.
+            is_copy || requested < if found.time > now() { found.stored } else { found.time }
         };
         let later = self.snapshots.extract_if(.., is_later).last();
         if later.is_some() && self.snapshots.is_empty() {
@@ -245,11 +246,20 @@ impl Catalog {
         if number > *run.numbers.start() && marks.first().is_some_and(|(first, _)| *first > time.0) {
             search::header(folder, &run.chain, number - 1).await?;
         }
-        let marks = marks.into_iter().map(|(time, revision)| Point { revision, time: Time(time) });
-        let snapshots =
-            self.bases().into_iter().filter(|base| run.span.continues(base)).map(|base| base.point);
+        let marks =
+            Vec::from_iter(marks.into_iter().map(|(time, revision)| Point { revision, time: Time(time) }));
+        // A snapshot's date does not count if the recorder saw its revision at quite another time.
+        let is_dated_right = |point: &Point| {
+            marks.iter().all(|mark| match mark.revision.cmp(&point.revision) {
+                Ordering::Less => mark.time <= point.time + PRECISION,
+                Ordering::Equal => true,
+                Ordering::Greater => point.time <= mark.time + PRECISION,
+            })
+        };
+        let snapshots = self.bases().into_iter().filter(|base| run.span.continues(base));
+        let snapshots = snapshots.map(|base| base.point).filter(is_dated_right);
         let (before, after): (Vec<Point>, Vec<Point>) =
-            marks.chain(snapshots).partition(|point| point.time <= time);
+            marks.iter().copied().chain(snapshots).partition(|point| point.time <= time);
         let last = before.into_iter().max().unwrap_or_default();
         Ok(match after.into_iter().min() {
             Some(next) if next.revision > last.revision && time.since(last.time) > PRECISION => {
@@ -277,7 +287,7 @@ impl Catalog {
         let runs = &self.chains.runs;
         let spans: Vec<Span> = runs.iter().map(|run| run.span).collect();
         let usable: Vec<&StoredSnapshot> = self.usable().collect();
-        let Some(latest) = latest(&self.bases(), &spans) else { return Err(self.nothing()) };
+        let Some(latest) = latest(&self.bases(), &spans, now()) else { return Err(self.nothing()) };
         let (newest, run) = (usable[latest.base], latest.recorded.map(|at| &runs[at]));
         if let Some(why) = self.doubt(newest) {
             let file = &newest.file;

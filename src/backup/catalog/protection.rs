@@ -1,26 +1,36 @@
-//! Keeps a restore from serving the data of a cluster with TLS to clients that the cluster would have refused.
+//! Keeps a restore from serving data to clients that its cluster would have refused.
 
-use super::entry::Entry;
+use etcd_operator_core::time::Time;
+
+use super::{Catalog, StoredSnapshot, entry::Entry, plan::Plan, search};
 use crate::{
     failure::Failure,
     location::{self, Location},
+    segment::Header,
     settings::Settings,
 };
 
-/// The client TLS of the cluster that is restored into. The operator sets it only if that may be too weak.
+/// The client TLS of the cluster that is restored into. Absent if the request accepts less protection.
 const OWN: &str = "RESTORE_CLIENT_TLS";
+/// What a client port can ask for, weakest first.
+const MODES: [&str; 3] = ["None", "Server", "Mutual"];
 
-/// What a catalog entry says of the cluster that was backed up.
+/// How a cluster protected the data in its backup.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Protection {
+pub struct Protection {
     pub(crate) cluster_id: Option<String>,
-    /// As in [`Entry`].
-    pub(crate) client_tls: Option<String>,
+    /// `None`, `Server` or `Mutual`. Absent if the backup does not say.
+    pub client_tls: Option<String>,
+    /// Whether the data was written under authentication that the data itself does not turn on.
+    pub has_auth: bool,
+    /// Whether the data has writes that are newer than any record of their protection. They count as written under mTLS.
+    pub is_assumed: bool,
 }
 
 impl Protection {
     pub(crate) fn of(entry: &Entry) -> Self {
-        Self { cluster_id: entry.artifact.cluster_id.clone(), client_tls: entry.client_tls.clone() }
+        let (cluster_id, client_tls) = (entry.artifact.cluster_id.clone(), entry.client_tls.clone());
+        Self { cluster_id, client_tls, has_auth: entry.auth, is_assumed: false }
     }
 
     /// From the entry beside the `source` that the settings name. Nothing is known without one.
@@ -33,22 +43,86 @@ impl Protection {
         Ok(Entry::read(&*folder, &file, size).await?.as_ref().map(Self::of).unwrap_or_default())
     }
 
+    /// Takes over this client TLS if it is stronger. Returns whether it is.
+    fn raise(&mut self, client_tls: &str) -> bool {
+        let rank = |mode: &str| MODES.iter().position(|known| *known == mode).unwrap_or(MODES.len());
+        let is_stronger = self.client_tls.as_deref().is_none_or(|own| rank(own) < rank(client_tls));
+        if is_stronger {
+            self.client_tls = Some(client_tls.to_owned());
+        }
+        is_stronger
+    }
+
     /// Fails if the cluster that the settings describe has less. `source` names the backup.
     pub(crate) fn check(&self, source: &str, settings: &Settings) -> Result<(), Failure> {
+        const TLS: &str = "spec.tls.client, for example to selfSigned";
         let has_login = settings.optional("ETCD_USERNAME").is_some();
-        let (had, has) = match (self.client_tls.as_deref(), settings.optional(OWN).as_deref()) {
-            // The cluster has given up TLS since, and serves this data already.
+        let (had, has, field) = match (self.client_tls.as_deref(), settings.optional(OWN).as_deref()) {
+            // The cluster has given up that protection since, and serves this data already.
             _ if self.cluster_id.is_some() && self.cluster_id == settings.optional("RESTORE_REPLACES") => {
                 return Ok(());
             }
-            (Some("Server" | "Mutual"), Some("None")) => ("TLS", "serve its keys in plaintext"),
-            (Some("Mutual"), Some("Server")) if !has_login => ("mTLS", "serve its keys to every client"),
+            (Some("Server" | "Mutual"), Some("None")) => ("TLS", "in plaintext", TLS),
+            (Some("Mutual"), Some("Server")) if !has_login => ("mTLS", "to every client", TLS),
+            (_, Some(_)) if self.has_auth && !has_login => {
+                ("authentication", "without a login", "spec.auth.enabled")
+            }
             _ => return Ok(()),
         };
+        let from = if self.is_assumed && field == TLS {
+            format!(
+                "has writes that are newer than its recorded spec, so they may be from a cluster with {had}"
+            )
+        } else {
+            format!("is from a cluster with {had}")
+        };
         Err(Failure::Transient(format!(
-            "{source} is from a cluster with {had}, and this cluster would {has}. Set spec.tls.client, for example to \
-             selfSigned. To accept that instead, request the restore with allowPlaintext: true in its source"
+            "{source} {from}, and this cluster would serve its keys {has}. Set {field}. To accept that instead, request the \
+             restore with allowPlaintext: true in its source"
         )))
+    }
+}
+
+impl Catalog {
+    /// The protection of the data that `plan` leads to from `base`. The snapshot says nothing about the writes after it.
+    pub(crate) async fn find_protection(
+        &self,
+        plan: &Plan<'_>,
+        base: &StoredSnapshot,
+    ) -> Result<Protection, Failure> {
+        let mut protection = base.protection.clone();
+        let Some((run, revision)) = plan.run.zip(plan.revision).filter(|_| plan.revision > base.revision)
+        else {
+            return Ok(protection);
+        };
+        let folder = &*self.folder;
+        let read = async |number: u64| match search::header(folder, &run.chain, number).await {
+            Err(Failure::Permanent(_)) => Ok(Header::default()),
+            header => header,
+        };
+        let has_auth = |header: &Header| header.auth || header.auth_revision > 0;
+        let header = read(run.find(folder, Time(0), |end| end.revision >= revision).await?).await?;
+        // Segments of earlier releases do not say. The first later record stands in for them.
+        let is_later = |found: &&StoredSnapshot| {
+            let is_recorded = found.protection.client_tls.is_some();
+            is_recorded && run.span.shares_history(&found.base()) && found.revision >= Some(revision)
+        };
+        let (client_tls, has_later_auth) = match (&header.client_tls, self.snapshots.iter().find(is_later)) {
+            (Some(own), _) => (Some(own.clone()), false),
+            (None, Some(later)) => (later.protection.client_tls.clone(), later.auth_revision.is_some()),
+            (None, None) => {
+                let last = read(*run.numbers.end()).await?;
+                (last.client_tls.clone(), has_auth(&last))
+            }
+        };
+        protection.has_auth |= (has_auth(&header) || has_later_auth) && base.auth_revision.is_none();
+        match client_tls {
+            Some(client_tls) => _ = protection.raise(&client_tls),
+            // A backup without any record has no spec that could be trusted too far.
+            None if protection.client_tls.is_none() => {}
+            None => protection.is_assumed = protection.raise("Mutual"),
+        }
+        Ok(protection)
     }
 }
 
@@ -72,7 +146,11 @@ mod tests {
         ] {
             let mut settings = Settings::default();
             variables.iter().for_each(|(name, value)| settings.set(name, value));
-            let protection = Protection { cluster_id: Some("aa".into()), client_tls: had.map(str::to_owned) };
+            let protection = Protection {
+                cluster_id: Some("aa".into()),
+                client_tls: had.map(str::to_owned),
+                ..Protection::default()
+            };
             assert_eq!(protection.check("file", &settings).is_ok(), is_allowed, "{had:?} {variables:?}");
         }
     }

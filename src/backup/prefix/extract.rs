@@ -1,6 +1,7 @@
 //! Takes the keys of one prefix out of a backup, and keeps them in a local file. The prefix may not fit into memory.
 
 use std::{
+    collections::HashMap,
     fs::{self, File},
     io::{self, BufReader, BufWriter, Read as _, Write as _},
     path::{Path, PathBuf},
@@ -13,10 +14,10 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 
-use super::file::Reader;
+use super::file::{Reader, Sum, encode};
 use crate::{
     bolt,
-    catalog::{Catalog, plan::Plan},
+    catalog::{Catalog, entry::Artifact, plan::Plan, protection::Protection},
     export,
     failure::{Failure, failure, passing},
     location::{self, Location},
@@ -24,13 +25,36 @@ use crate::{
     rebuild::{POSITION, survivors::Survivors},
     restore::remove,
     settings::env,
+    users,
 };
 
 /// Where the keys come from. The environment has its address.
 pub(super) enum Source {
     Folder(Target),
     Snapshot,
+    /// The file of a prefix, which is restored like a snapshot.
     PrefixFile(Arc<dyn Location>),
+    /// The file of a prefix, which the prefix is to match exactly. Its keys get new leases, whose IDs follow from this UID.
+    ExactFile(Arc<dyn Location>, String),
+}
+
+/// Seconds of the shortest new lease, so that clients have time to start.
+const SHORTEST_LEASE: i64 = 30;
+
+/// What is known of a [`Source::ExactFile`].
+pub(super) struct Exact {
+    pub(super) artifact: Artifact,
+    /// Hash of the entries without a lease. The others may expire before they are read back.
+    pub(super) lasting: Vec<u8>,
+    /// The TTL of each new lease.
+    pub(super) ttls: HashMap<i64, i64>,
+}
+
+/// The new ID for a saved lease, the same in every attempt. The saved lease may still hold keys of another prefix.
+fn renumber_lease(uid: &str, saved: i64) -> i64 {
+    let hash = Sha256::digest(format!("{uid}/{saved}"));
+    let id = hash.iter().take(8).fold(0_i64, |id, byte| (id << 8) | i64::from(*byte));
+    (id & i64::MAX).max(1)
 }
 
 /// The keys. Every attempt finds them in the same order.
@@ -42,6 +66,7 @@ pub(super) struct Extract {
     pub(super) count: u64,
     /// A hash of the keys.
     pub(super) content: String,
+    pub(super) exact: Option<Exact>,
 }
 
 /// Writes each key after its length.
@@ -80,6 +105,13 @@ impl Extract {
         let unwritable = |error| failure("write", &path, &error);
         let file = BufWriter::new(File::create(&path).map_err(unwritable)?);
         let mut spool = Spool { file, hash: Sha256::new(), count: 0 };
+        // The credentials may allow only the file itself.
+        if let Source::PrefixFile(location) | Source::ExactFile(location, _) = &source
+            && let Ok(protection) = Protection::of_source(&**location, env()).await
+        {
+            protection.check(&location.uri(), env())?;
+        }
+        let (mut exact, mut protection) = (None, Protection::default());
         let (uri, revision, fetched) = match source {
             Source::Folder(target) => {
                 let mut catalog =
@@ -87,10 +119,14 @@ impl Extract {
                 catalog.choose_cluster(target)?;
                 let plan = Plan { prefix: prefix.into(), ..catalog.plan(target).await? };
                 let fetched = export::write(&catalog, &plan, env(), None, &database).await?;
+                protection.cluster_id =
+                    plan.bases.first().and_then(|base| base.protection.cluster_id.clone());
                 (catalog.uri(), plan.revision, Some(fetched))
             }
             Source::Snapshot => {
                 let fetched = export::fetch_source(&database).await?;
+                let location = location::source(env())?;
+                protection = Protection::of_source(&*location, env()).await.unwrap_or_default();
                 (fetched.source.clone(), None, Some(fetched))
             }
             Source::PrefixFile(location) => {
@@ -101,12 +137,33 @@ impl Extract {
                 }
                 (reader.finish().await?.uri, None, None)
             }
+            Source::ExactFile(location, uid) => {
+                let mut reader = Reader::open(&location).await?;
+                let (mut lasting, mut ttls) = (Sum::default(), HashMap::new());
+                while let Some(mut entry) = reader.entry(prefix).await? {
+                    if entry.lease == 0 {
+                        lasting.add(encode(std::slice::from_ref(&entry)));
+                    } else {
+                        entry.lease = renumber_lease(&uid, entry.lease);
+                        ttls.insert(entry.lease, entry.ttl.max(SHORTEST_LEASE));
+                    }
+                    let pair = Pair { key: entry.key.into(), value: entry.value.into(), lease: entry.lease };
+                    spool.add(&pair.encode_to_vec()).map_err(unwritable)?;
+                }
+                let artifact = reader.finish().await?;
+                let uri = artifact.uri.clone();
+                exact = Some(Exact { artifact, lasting: lasting.hash(), ttls });
+                (uri, None, None)
+            }
         };
         if let Some(mut fetched) = fetched {
             let (file, prefix) = (database.clone(), prefix.to_owned());
             let added = spawn_blocking(move || spool.add_database(&file, &prefix)).await;
             // Damage is the cause of any other failure.
             fetched.check().await?;
+            // The keys leave the database, and so its users and roles.
+            protection.has_auth = users::revision(&database) > 0;
+            protection.check(&fetched.source, env())?;
             spool = added
                 .map_err(io::Error::other)
                 .flatten()
@@ -114,7 +171,8 @@ impl Extract {
             let _ = fs::remove_file(&database);
         }
         spool.file.flush().map_err(unwritable)?;
-        Ok(Self { uri, revision, count: spool.count, content: format!("{:x}", spool.hash.finalize()), path })
+        let content = format!("{:x}", spool.hash.finalize());
+        Ok(Self { uri, revision, count: spool.count, content, exact, path })
     }
 
     pub(super) fn read(&self) -> Result<impl Iterator<Item = Result<Pair, Failure>>, Failure> {

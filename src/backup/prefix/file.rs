@@ -143,7 +143,7 @@ impl Reader {
         let key = [prefix.as_bytes(), rest].concat();
         self.last = saved;
         self.read += 1;
-        Ok(Some(Entry { key, value, lease, ttl, revision: 0 }))
+        Ok(Some(Entry { key, value, lease, ttl, ..Entry::default() }))
     }
 
     /// Reads the rest and checks the hash. Returns what the file is.

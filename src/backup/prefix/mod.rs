@@ -1,16 +1,20 @@
 //! Saves the keys of one prefix to a file, and restores a prefix from any backup into a running cluster.
 
+mod cluster;
+mod deletions;
 #[cfg(target_os = "linux")]
 mod extract;
 pub(crate) mod file;
 #[cfg(target_os = "linux")]
 mod merge;
 mod record;
-mod replay;
 mod request;
 #[cfg(target_os = "linux")]
 mod restore;
+mod room;
 mod save;
+#[cfg(target_os = "linux")]
+mod writer;
 
 use etcd_operator_core::{etcd::EtcdFailure, kinds::prefix_restore::is_valid};
 

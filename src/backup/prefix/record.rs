@@ -1,22 +1,25 @@
-//! The key in etcd that records the progress of a prefix restore.
+//! The keys in etcd that record the progress of a prefix restore.
 //!
-//! The record is in etcd because only there can it change atomically with the restored keys. Each transaction requires it
-//! unchanged, which also fences a Pod on a lost node. The record stays after the restore: the Pod may be lost before the
-//! status says Complete.
+//! They are in etcd because only there can they change atomically with the restored keys. Each transaction requires the record
+//! unchanged, which fences a Pod on a lost node, and writes the key of its [`Lane`]. The record stays after the restore: the Pod may be
+//! lost before the status says Complete.
 
 use etcd_operator_core::kinds::prefix_restore::{Fate, overlap};
-use etcd_operator_etcd::{Edit, Entry, Keys, Swap, Swapped};
+use etcd_operator_etcd::{Entry, Keys};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::etcd_failure;
 use crate::{failure::Failure, object::RECORDS};
 
+/// Transactions in flight side by side. Stored progress depends on this number.
+pub(super) const LANES: usize = 128;
+
 /// `KeyChanges` in src/api/snapshot.rs.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Changes {
-    returned: u64,
+    pub(super) returned: u64,
     changed: u64,
     deleted: u64,
     unchanged: u64,
@@ -37,21 +40,82 @@ impl Changes {
             Fate::LeaseEnded => &mut self.lease_ended,
         } += 1;
     }
+
+    /// In the order in which a [`Lane`] stores them.
+    fn counters(&mut self) -> [&mut u64; 7] {
+        [
+            &mut self.returned,
+            &mut self.changed,
+            &mut self.deleted,
+            &mut self.unchanged,
+            &mut self.written_meanwhile,
+            &mut self.lease_ended,
+            &mut self.terminating,
+        ]
+    }
+
+    pub(super) fn add(&mut self, mut other: Self) {
+        self.counters().into_iter().zip(other.counters()).for_each(|(own, more)| *own += *more);
+    }
 }
 
-/// How far a merge is.
+/// The progress with those keys of the backup whose index leaves one remainder when divided by [`LANES`]. They are written one
+/// after the other.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Lane {
+    /// Its keys below this index are dealt with.
+    pub(super) done: u64,
+    pub(super) changes: Changes,
+    /// The revision of its key, as last read. 0 without a key.
+    revision: i64,
+}
+
+impl Lane {
+    /// The number of the lane for the key with this index.
+    pub(super) fn number(index: u64) -> usize {
+        (index % LANES as u64) as usize
+    }
+
+    /// Only numbers, because etcd's history keeps a version for each restored key.
+    fn encode(mut self) -> Vec<u8> {
+        json!([self.done, self.changes.counters().map(|counter| *counter)]).to_string().into_bytes()
+    }
+
+    fn decode(entry: &Entry) -> Option<Self> {
+        let (done, counters): (u64, [u64; 7]) = serde_json::from_slice(&entry.value).ok()?;
+        let mut changes = Changes::default();
+        changes.counters().into_iter().zip(counters).for_each(|(own, stored)| *own = stored);
+        Some(Self { done, changes, revision: entry.revision })
+    }
+}
+
+/// The moment at which a restore began.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Start {
+    /// Keys that were written after this revision are left alone.
+    pub(super) begun: i64,
+    /// The number of keys under the prefix at that revision. While as many of them exist, no client has deleted one.
+    #[serde(default)]
+    pub(super) existing: Option<u64>,
+}
+
+/// What every attempt of a merge must agree on.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Progress {
-    /// Keys that were written after this revision are left alone.
-    pub(super) begun: i64,
+    #[serde(flatten)]
+    pub(super) start: Start,
     /// The revision that the target has led to. None for a snapshot that is taken as it is.
     pub(super) target: Option<i64>,
     /// A hash of the backup's keys, in their order.
     pub(super) content: String,
-    /// This number of them is dealt with.
+    /// This number of them was dealt with by an earlier release, which had no lanes.
     pub(super) done: u64,
     pub(super) changes: Changes,
+    /// False if an earlier release began the restore. It did not count the existing keys, so its restore is finished after a
+    /// compaction even without proof that clients have deleted none.
+    #[serde(default)]
+    pub(super) needs_proof: bool,
 }
 
 /// How far a restore is.
@@ -59,9 +123,11 @@ pub(super) struct Progress {
 pub(super) enum Stage {
     /// There is no record.
     New,
-    /// The keys that were there are being deleted.
+    /// No key is written yet.
+    Begun(Start),
+    /// An earlier release was deleting the keys that were there.
     Clearing,
-    /// This number of the file's entries is written.
+    /// An earlier release has written this number of the file's entries.
     Written(u64),
     /// The keys that differ from the backup are being written.
     Merging(Progress),
@@ -73,13 +139,13 @@ pub(super) enum Stage {
 
 pub(super) struct Record {
     key: Vec<u8>,
-    revision: i64,
+    pub(super) revision: i64,
     prefix: String,
     /// Of its EtcdPrefixRestore. None in the record of an earlier release.
     name: Option<String>,
     /// When its EtcdPrefixRestore was created, in seconds.
     created: i64,
-    /// The checksum of the file that the restore began with. In a merge, a hash of the source's address and target.
+    /// The checksum of the file that the prefix is to match exactly, or else a hash of the source's address and target.
     pub(super) checksum: Value,
     pub(super) stage: Stage,
 }
@@ -110,6 +176,7 @@ impl Record {
     fn decode(key: Vec<u8>, value: &[u8], revision: i64) -> Self {
         let all: Value = serde_json::from_slice(value).unwrap_or_default();
         let stage = match (all["stage"].as_str(), all["written"].as_u64()) {
+            (Some("begun"), _) => Start::deserialize(&all["start"]).map_or(Stage::Superseded, Stage::Begun),
             (Some("clearing"), _) => Stage::Clearing,
             (Some("writing"), Some(written)) => Stage::Written(written),
             (Some("merging"), _) => {
@@ -127,6 +194,7 @@ impl Record {
 
     fn encode(&self, stage: &Stage) -> Entry {
         let mut all = match stage {
+            Stage::Begun(start) => json!({ "stage": "begun", "start": start }),
             Stage::New | Stage::Clearing => json!({ "stage": "clearing" }),
             Stage::Written(written) => json!({ "stage": "writing", "written": written }),
             Stage::Merging(progress) => json!({ "stage": "merging", "progress": progress }),
@@ -137,82 +205,85 @@ impl Record {
         all["name"] = json!(self.name);
         all["created"] = json!(self.created);
         all["checksum"] = self.checksum.clone();
-        Entry { key: self.key.clone(), value: all.to_string().into_bytes(), ..Entry::default() }
+        Entry { value: all.to_string().into_bytes(), ..self.fence() }
     }
 
-    /// Number of the file's entries that are written.
-    pub(super) fn written(&self) -> u64 {
-        if let Stage::Written(written) = self.stage { written } else { 0 }
+    /// Whether the restore has not claimed the prefix, and so has changed no key.
+    pub(super) fn is_unclaimed(&self) -> bool {
+        matches!(self.stage, Stage::New | Stage::Begun(_))
+    }
+
+    /// The record's key, with the revision that it has unless another Pod has taken over.
+    pub(super) fn fence(&self) -> Entry {
+        Entry { key: self.key.clone(), revision: self.revision, ..Entry::default() }
+    }
+
+    /// What the keys of its lanes begin with, before their number. A UID has no dot.
+    fn lane_prefix(&self) -> String {
+        format!("{}.", String::from_utf8_lossy(&self.key))
+    }
+
+    pub(super) fn encode_lane(&self, number: usize, lane: Lane) -> Entry {
+        let key = format!("{}{number}", self.lane_prefix()).into_bytes();
+        Entry { key, value: lane.encode(), ..Entry::default() }
+    }
+
+    pub(super) async fn read_lanes(&self, etcd: &Keys) -> Result<Vec<Lane>, Failure> {
+        let (prefix, mut lanes) = (self.lane_prefix(), vec![Lane::default(); LANES]);
+        let mut scan = etcd.scan(&prefix).await.map_err(etcd_failure)?;
+        while let Some(page) = etcd.page_across_compactions(&mut scan).await.map_err(etcd_failure)? {
+            for entry in page {
+                let number = String::from_utf8_lossy(&entry.key[prefix.len()..]).parse::<usize>();
+                let found = number.ok().and_then(|number| lanes.get_mut(number)).zip(Lane::decode(&entry));
+                let (own, stored) = found.ok_or_else(|| {
+                    let key = String::from_utf8_lossy(&entry.key);
+                    Failure::Permanent(format!("the progress in the key {key} cannot be read"))
+                })?;
+                *own = stored;
+            }
+        }
+        Ok(lanes)
+    }
+
+    pub(super) async fn delete_lanes(&self, etcd: &Keys) -> Result<(), Failure> {
+        etcd.delete_prefix(&self.lane_prefix()).await.map_err(etcd_failure)
     }
 
     pub(super) async fn reach(&mut self, etcd: &Keys, stage: Stage) -> Result<(), Failure> {
-        self.commit(etcd, stage, Edit::Put, &[]).await
+        self.commit(etcd, stage, &[]).await
     }
 
-    /// Edits `entries` and reaches `stage`, both or neither.
-    pub(super) async fn commit(
-        &mut self,
-        etcd: &Keys,
-        stage: Stage,
-        edit: Edit,
-        entries: &[Entry],
-    ) -> Result<(), Failure> {
-        let fence = self.encode(&stage);
-        if let Some(revision) =
-            etcd.commit(&fence, self.revision, edit, entries).await.map_err(etcd_failure)?
-        {
-            self.revision = revision;
-            self.stage = stage;
-            return Ok(());
-        }
-        Err(match etcd.get(&self.key).await.map_err(etcd_failure)? {
-            Some((_, revision)) if revision == self.revision => self.disturbed(),
-            _ => self.taken_over(),
-        })
+    /// Writes `entries` and reaches `stage`, both or neither.
+    async fn commit(&mut self, etcd: &Keys, stage: Stage, entries: &[Entry]) -> Result<(), Failure> {
+        let revision = etcd.commit(&self.encode(&stage), entries).await.map_err(etcd_failure)?;
+        self.revision = revision.ok_or_else(|| self.taken_over())?;
+        self.stage = stage;
+        Ok(())
     }
 
-    /// Applies `swaps` and reaches `stage`, all or nothing.
-    pub(super) async fn swap(
-        &mut self,
-        etcd: &Keys,
-        stage: Stage,
-        swaps: &[Swap],
-    ) -> Result<Swapped, Failure> {
-        let fence = Swap::Put(Entry { revision: self.revision, ..self.encode(&stage) });
-        let swapped = etcd.swap(&[swaps, &[fence]].concat()).await.map_err(etcd_failure)?;
-        match &swapped {
-            Swapped::Done(revision) => (self.revision, self.stage) = (*revision, stage),
-            Swapped::Conflicts(changed) if changed.last() == Some(&true) => return Err(self.taken_over()),
-            Swapped::Conflicts(_) | Swapped::LeaseMissing => {}
-        }
-        Ok(swapped)
-    }
-
-    fn taken_over(&self) -> Failure {
+    pub(super) fn taken_over(&self) -> Failure {
         Failure::Transient(format!("another Pod has taken over the restore of {}", self.prefix))
     }
 
-    pub(super) fn disturbed(&self) -> Failure {
-        Failure::Permanent(format!("a client changed keys under {} during the restore", self.prefix))
-    }
-
-    /// The other restores that have keys in common with this one.
+    /// The other restores that have claimed keys in common with this one.
     async fn overlapping(&self, etcd: &Keys) -> Result<Vec<Self>, Failure> {
         let (mut overlapping, mut scan) = (Vec::new(), etcd.scan(RECORDS).await.map_err(etcd_failure)?);
-        while let Some(page) = etcd.page(&mut scan).await.map_err(etcd_failure)? {
-            let all = page.into_iter().map(|entry| Self::decode(entry.key, &entry.value, entry.revision));
-            overlapping
-                .extend(all.filter(|other| other.key != self.key && overlap(&other.prefix, &self.prefix)));
+        while let Some(page) = etcd.page_across_compactions(&mut scan).await.map_err(etcd_failure)? {
+            let records = page.into_iter().filter(|entry| !entry.key[RECORDS.len()..].contains(&b'.'));
+            let all = records.map(|entry| Self::decode(entry.key, &entry.value, entry.revision));
+            overlapping.extend(all.filter(|other| {
+                other.key != self.key && !other.is_unclaimed() && overlap(&other.prefix, &self.prefix)
+            }));
         }
         Ok(overlapping)
     }
 
-    /// Writes the record with its first `stage`, and supersedes every unfinished overlapping restore. If two restores do so at the same time, one
+    /// Writes the record, which fences the Pod of an earlier attempt, and supersedes every unfinished overlapping restore. If two restores do so at the same time, one
     /// wins.
     ///
     /// Fails if an overlapping restore is newer, or if this one has run before under another UID: clients may be writing again
-    /// by now. A merge also fails if another restore has written since it began, because it would take those writes for a client's.
-    pub(super) async fn claim(&mut self, etcd: &Keys, stage: Stage) -> Result<(), Failure> {
+    /// by now. It also fails if another restore has written since it began, because it would take those writes for a client's.
+    pub(super) async fn claim(&mut self, etcd: &Keys, progress: &Progress) -> Result<(), Failure> {
         let overlapping = self.overlapping(etcd).await?;
         if let Some(newer) = overlapping.iter().find(|other| other.created > self.created) {
             return Err(Failure::Permanent(format!(
@@ -232,22 +303,24 @@ impl Record {
                 self.prefix
             )));
         }
+        let (stage, begun) = (Stage::Merging(progress.clone()), progress.start.begun);
         self.reach(etcd, stage.clone()).await?;
-        let overlapping = self.overlapping(etcd).await?;
-        for other in &overlapping {
+        let mut has_written = None;
+        for other in self.overlapping(etcd).await? {
+            let mut last = other.revision;
             if matches!(other.stage, Stage::Clearing | Stage::Written(_) | Stage::Merging(_)) {
-                self.commit(etcd, stage.clone(), Edit::Put, &[other.encode(&Stage::Superseded)]).await?;
+                self.commit(etcd, stage.clone(), &[other.encode(&Stage::Superseded)]).await?;
+                last = other.read_lanes(etcd).await?.iter().map(|lane| lane.revision).fold(last, i64::max);
+                other.delete_lanes(etcd).await?;
+            }
+            if last > begun && other.stage != Stage::Superseded {
+                has_written = Some(other.prefix);
             }
         }
-        if let Stage::Merging(Progress { begun, .. }) = stage
-            && let Some(other) =
-                overlapping.iter().find(|other| other.revision > begun && other.stage != Stage::Superseded)
-        {
-            return Err(Failure::Permanent(format!(
-                "another EtcdPrefixRestore has written under {} since revision {begun}, at which this one began. That one has ended now",
-                other.prefix
-            )));
-        }
-        Ok(())
+        has_written.map_or(Ok(()), |prefix| {
+            Err(Failure::Permanent(format!(
+                "another EtcdPrefixRestore has written under {prefix} since revision {begun}, at which this one began. That one has ended now"
+            )))
+        })
     }
 }

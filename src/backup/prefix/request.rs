@@ -6,7 +6,7 @@ use etcd_operator_etcd::Keys;
 use super::etcd_failure;
 use crate::{
     failure::Failure,
-    settings::{access, number, optional, required},
+    settings::{access, env, number, optional, required},
 };
 
 /// As in the spec.
@@ -23,6 +23,8 @@ pub(super) struct Request {
     pub(super) existing_keys: ExistingKeys,
     pub(super) keep_writes_after: Option<i64>,
     pub(super) is_dry_run: bool,
+    /// Whether nothing ever compacts the cluster's history.
+    pub(super) keeps_history: bool,
     pub(super) limits: Limits,
 }
 
@@ -44,12 +46,18 @@ impl Request {
                 .map(|_| number("KEEP_WRITES_AFTER"))
                 .transpose()?,
             is_dry_run,
+            keeps_history: env().is_true("KEEPS_HISTORY"),
             limits: Limits {
                 database: number("MAX_DATABASE_BYTES")?,
                 request: number("MAX_REQUEST_BYTES")?,
                 operations: number("MAX_TXN_OPS")?,
             },
         })
+    }
+
+    /// Whether it writes under a prefix that has keys.
+    pub(super) fn acts_on_live_keys(&self) -> bool {
+        !self.is_dry_run && self.existing_keys != ExistingKeys::Refuse
     }
 
     /// Refuses a prefix with `existing` keys, unless the spec says what happens to them.
@@ -62,16 +70,6 @@ impl Request {
              existingKeys: Keep or Replace",
             self.prefix
         )))
-    }
-
-    pub(super) async fn check_space(
-        &self,
-        etcd: &Keys,
-        growth: u64,
-        failure: fn(String) -> Failure,
-    ) -> Result<(), Failure> {
-        let size = etcd.largest_file().await.map_err(etcd_failure)?;
-        self.limits.lacks_room(size, growth).map_or(Ok(()), |why| Err(failure(why)))
     }
 
     /// The refusal of a key that has so many bytes with its value.

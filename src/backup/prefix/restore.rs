@@ -1,14 +1,17 @@
-//! Carries out an EtcdPrefixRestore, once: by a [`merge`], or by a [`Replay`] of a prefix file.
+//! Carries out an EtcdPrefixRestore, once.
 
-use etcd_operator_core::kinds::prefix_restore::{EXPIRED, unfinished};
+use etcd_operator_core::{
+    etcd::{EtcdFailure, Refusal},
+    kinds::prefix_restore::{EXPIRED, unfinished},
+};
+use etcd_operator_etcd::Keys;
 use serde_json::Value;
 
 use super::{
-    check_prefix,
+    check_prefix, etcd_failure,
     extract::Source,
     file, merge,
-    record::{Record, Stage},
-    replay::Replay,
+    record::{Record, Stage, Start},
     request::{ExistingKeys, Request, connect},
 };
 use crate::{
@@ -21,43 +24,77 @@ use crate::{
 /// Restores the prefix, unless the record says that it is done. Returns a `SnapshotArtifact`.
 pub(crate) async fn restore(is_dry_run: bool) -> Result<Value, Failure> {
     let request = Request::read(is_dry_run)?;
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let is_late = optional("RESTORE_EXPIRES").is_some() && now >= number::<u64>("RESTORE_EXPIRES")?;
-    let (name, created) = (optional("RESTORE_NAME"), number("RESTORE_CREATED")?);
-    let mut record = Record::read(&connect().await?, &request.uid, name, &request.prefix, created).await?;
-    match record.stage {
-        Stage::Done(artifact) => Ok(artifact),
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
+    let is_late = optional("RESTORE_EXPIRES").is_some() && now >= number::<i64>("RESTORE_EXPIRES")?;
+    let (name, created) = (optional("RESTORE_NAME"), number::<i64>("RESTORE_CREATED")?);
+    let is_overtaken = number::<i64>("DATA_REPLACED").is_ok_and(|at| created < at && at <= now);
+    let etcd = connect().await?;
+    let mut record = Record::read(&etcd, &request.uid, name, &request.prefix, created).await?;
+    match &record.stage {
+        Stage::Done(artifact) => record.delete_lanes(&etcd).await.map(|()| artifact.clone()),
         Stage::Superseded => Err(Failure::Permanent(format!(
             "another EtcdPrefixRestore has taken over keys under {}, so this one was left unfinished",
             request.prefix
         ))),
         // The kubelet starts a Pod whenever it can, also while no operator runs.
-        Stage::New if is_late => Err(Failure::Permanent(format!(
+        Stage::New | Stage::Begun(_) if is_late => Err(Failure::Permanent(format!(
             "{EXPIRED}, because it could not begin in time. Nothing was changed. If you still want it, create another EtcdPrefixRestore"
         ))),
         Stage::Clearing if is_late => Err(Failure::Permanent(unfinished(EXPIRED))),
-        _ => run(&request, &mut record).await.map_err(|failure| match failure {
+        // An earlier attempt's record may have gone with the former data, and with it the revision after which writes are kept.
+        Stage::New if is_overtaken && request.acts_on_live_keys() => Err(Failure::Permanent(
+            "the cluster was restored in place or recovered after this restore was requested. The restore has not changed the new data. If you still want it, create another EtcdPrefixRestore".to_owned(),
+        )),
+        _ => run(&request, &etcd, &mut record).await.map_err(|failure| match failure {
             Failure::Transient(_) => failure,
-            _ if record.stage == Stage::New => Failure::Permanent(format!("{failure}. Nothing was changed")),
+            _ if record.is_unclaimed() => Failure::Permanent(format!("{failure}. Nothing was changed")),
             _ => Failure::Permanent(unfinished(&failure.to_string())),
         }),
     }
 }
 
-async fn run(request: &Request, record: &mut Record) -> Result<Value, Failure> {
+async fn run(request: &Request, etcd: &Keys, record: &mut Record) -> Result<Value, Failure> {
+    let start = match &record.stage {
+        Stage::Begun(start) => *start,
+        Stage::Merging(progress) => progress.start,
+        // That release wrote the record with each key, and nothing else was under the prefix.
+        Stage::Written(written) => Start { begun: record.revision, existing: Some(*written) },
+        Stage::Clearing => Start { begun: record.revision, existing: None },
+        Stage::New | Stage::Done(_) | Stage::Superseded => begin(request, etcd, record).await?,
+    };
+    merge::run(request, choose_source(request).await?, start, record).await
+}
+
+/// Records the start before the store is touched, so that no later Pod takes a client's write for an old key.
+async fn begin(request: &Request, etcd: &Keys, record: &mut Record) -> Result<Start, Failure> {
+    let now = etcd.revision().await.map_err(etcd_failure)?;
+    let begun = request.keep_writes_after.map_or(now, |begun| now.min(begun));
+    let existing = match etcd.scan_at(&request.prefix, begun).await {
+        Err(EtcdFailure::Refused(Refusal::Compacted)) => None,
+        scan => Some(scan.map_err(etcd_failure)?.count),
+    };
+    let start = Start { begun, existing };
+    if request.acts_on_live_keys() {
+        record.reach(etcd, Stage::Begun(start)).await?;
+    }
+    Ok(start)
+}
+
+async fn choose_source(request: &Request) -> Result<Source, Failure> {
     if let Some(target) = optional("RESTORE_TARGET") {
-        return merge::run(request, Source::Folder(read_target(&target)?), record).await;
+        return Ok(Source::Folder(read_target(&target)?));
     }
     let location = location::source(env())?;
     if file::is_database(&location).await? {
-        return merge::run(request, Source::Snapshot, record).await;
+        return Ok(Source::Snapshot);
     }
     check_prefix(&request.prefix)?;
-    if request.is_dry_run
+    let is_like_snapshot = request.is_dry_run
         || request.existing_keys == ExistingKeys::Keep
-        || request.keep_writes_after.is_some()
-    {
-        return merge::run(request, Source::PrefixFile(location), record).await;
-    }
-    Replay { request, location }.run(record).await
+        || request.keep_writes_after.is_some();
+    Ok(if is_like_snapshot {
+        Source::PrefixFile(location)
+    } else {
+        Source::ExactFile(location, request.uid.clone())
+    })
 }

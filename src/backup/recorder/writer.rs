@@ -36,6 +36,9 @@ pub(super) struct Config {
     pub(super) recovery: u64,
     pub(super) interval: Duration,
     pub(super) packing: Packing,
+    /// As in [`Header`]. The operator replaces the recorder when either changes.
+    pub(super) client_tls: Option<String>,
+    pub(super) auth: bool,
 }
 
 /// The open segment of a chain.
@@ -59,7 +62,8 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn open(config: &'a Config, spool: &'a Spool, header: Header) -> Self {
-        let header = Header { bytes: 0, encrypted: config.packing.recipients.is_some(), ..header };
+        let (encrypted, client_tls) = (config.packing.recipients.is_some(), config.client_tls.clone());
+        let header = Header { bytes: 0, encrypted, client_tls, auth: config.auth, ..header };
         let (leases, marks) = Default::default();
         Self {
             config,
@@ -270,7 +274,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (spool, interval) = (Spool::open(folder.path().into()).unwrap(), Duration::from_secs(5));
         let packing = Packing { compressed: true, recipients: None };
-        let config = Config { cluster: "a/db".into(), timeline: "t".into(), recovery: 0, interval, packing };
+        let config = Config {
+            cluster: "a/db".into(),
+            timeline: "t".into(),
+            recovery: 0,
+            interval,
+            packing,
+            client_tls: None,
+            auth: false,
+        };
         let at = |revision, time| Point { revision, time: Time(time) };
         let start = Sample { at: at(1, 1_000), size: Size { member: 1, in_use: 0, file: 0 } };
         let mut writer = Writer::begin(&config, &spool, ClusterId(1), start).unwrap();

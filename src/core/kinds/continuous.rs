@@ -24,7 +24,7 @@ pub const MAX_LAG: Duration = Duration::from_secs(120);
 const GRACE: Duration = Duration::from_secs(60);
 /// Unscheduled snapshots in an hour up to which a gap gets one at once. A cluster that causes gap after gap is busy enough.
 const FOR_GAPS: usize = 12;
-/// The same for changes of users and roles, which some clients make for each session.
+/// The same for changes of the spec, and of users and roles, which some clients make for each session.
 const FOR_USERS: usize = 6;
 /// How long a replaced recorder may take to fill the gap before its successor's first segment.
 const DRAIN: Duration = Duration::from_secs(600);
@@ -170,6 +170,8 @@ pub struct ContinuousView {
     pub former: usize,
     /// The revision of users and roles in the newest of them.
     pub auth_revision: u64,
+    /// Whether the newest of them has recorded another spec than the cluster has now, and no rollout is under way.
+    pub lacks_spec: bool,
     /// What the status says.
     pub record: Option<ContinuousRecord>,
 }
@@ -208,7 +210,7 @@ impl ContinuousView {
         if !self.has_base(span) {
             return Some(FOR_GAPS);
         }
-        self.lacks_users(report).then_some(FOR_USERS)
+        (self.lacks_spec || self.lacks_users(report)).then_some(FOR_USERS)
     }
 
     /// A watch does not show users, and no call returns their password hashes. So only a snapshot stores them.

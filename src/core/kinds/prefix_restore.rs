@@ -7,12 +7,10 @@ use crate::{
 
 /// Bytes that etcd adds to a put before it compares it with its limit: request ID, user, lease and lengths.
 const PUT: usize = 64;
-/// Bytes of a transaction that are reserved for the record of the restore, with a prefix of 256 characters of four bytes.
-const RECORD: usize = 2_048;
-/// Bytes at which a transaction is full, whatever etcd allows. The writes of all other clients wait behind it.
-const BATCH: usize = 1 << 20;
-/// Operations at which a transaction is full. etcd's default.
-const OPERATIONS: usize = 128;
+/// Bytes of a transaction that are reserved for the fence and the progress of the restore.
+const PROGRESS: usize = 512;
+/// Bytes by which the progress that goes with each write makes the database grow, until a compaction.
+pub const PROGRESS_GROWTH: u64 = 192;
 /// Bytes by which a deleted key makes the database grow, until a compaction.
 pub const TOMBSTONE: u64 = 256;
 
@@ -156,26 +154,11 @@ pub fn overlap(one: &str, other: &str) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
 
-/// The size of some keys with their values.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Load {
-    count: usize,
-    keys: usize,
-    values: usize,
-}
-
-impl Load {
-    /// With one more key and value of these lengths.
-    #[must_use]
-    pub fn and(self, key: usize, value: usize) -> Self {
-        Self { count: self.count + 1, keys: self.keys + key, values: self.values + value }
-    }
-
-    /// Bytes by which the database may grow. Values of just over half a page leave half of each page empty, and 128 bytes
-    /// cover a key's revisions and lease.
-    pub fn growth(self) -> u64 {
-        2 * (self.keys + self.values + 128 * self.count) as u64
-    }
+/// Bytes that a key and a value of these lengths take in the database. 64 bytes cover the revisions and the lease. The larger an
+/// entry, the more of its last page stays empty, up to half a page for each entry.
+pub fn footprint(key: usize, value: usize) -> u64 {
+    let size = (key + value + 64) as u64;
+    size + (size / 8 + size * size / 2_048).min(2_048)
 }
 
 /// What every member of a cluster allows.
@@ -190,36 +173,19 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Whether etcd takes this one key in a plain put.
-    pub fn fits_put(self, load: Load) -> bool {
-        load.keys + load.values + PUT <= self.request
+    /// Whether etcd takes a key and a value of these lengths in a put with a condition, which names the key once more.
+    pub fn fits_swap(self, key: usize, value: usize) -> bool {
+        2 * key + value + PUT <= self.request
     }
 
-    /// The same for a put with a condition, which names the key once more.
-    pub fn fits_swap(self, load: Load) -> bool {
-        2 * load.keys + load.values + PUT <= self.request
+    /// Whether the same transaction can also record the progress.
+    pub fn fits_progress(self, key: usize, value: usize) -> bool {
+        self.operations >= 2 && self.fits_swap(key, value + PROGRESS)
     }
 
-    /// Whether these keys go into one transaction, beside the record. Its condition names a key up to twice more.
-    pub fn fits_transaction(self, load: Load) -> bool {
-        let most = if load.count > 1 { self.request.min(BATCH) } else { self.request };
-        load.count < self.operations.min(OPERATIONS)
-            && 3 * load.keys + load.values + PUT * load.count + RECORD <= most
-    }
-
-    /// Why a database file of `size` bytes has no room to grow by `growth`. A tenth stays free for other clients.
-    pub fn lacks_room(self, size: u64, growth: u64) -> Option<String> {
-        let room = self.database / 10 * 9;
-        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-        (size + growth > room).then(|| {
-            format!(
-                "the keys need up to {} MiB and the database takes {} MiB, but a restore fills it only up to {} MiB. \
-                 Compact and defragment it, or raise options.quotaBackendBytes and storage.size",
-                mib(growth),
-                mib(size),
-                room >> 20
-            )
-        })
+    /// Bytes up to which a restore fills the database. A tenth stays free for other clients.
+    pub fn room(self) -> u64 {
+        self.database / 10 * 9
     }
 }
 
@@ -254,20 +220,18 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_keeps_room_for_the_record_and_the_largest_value_goes_without_one() {
-        let load =
-            |count: usize, value: usize| (0..count).fold(Load::default(), |load, _| load.and(10, value));
-        assert!(LIMITS.fits_transaction(load(127, 1)) && !LIMITS.fits_transaction(load(128, 1)));
-        assert!(LIMITS.fits_transaction(load(1, 1_200_000)) && !LIMITS.fits_transaction(load(2, 600_000)));
-        let largest = load(1, LIMITS.request - 74);
-        assert!(LIMITS.fits_put(largest) && !LIMITS.fits_transaction(largest));
-        assert!(!LIMITS.fits_put(load(1, LIMITS.request - 73)));
+    fn a_transaction_keeps_room_for_the_progress_and_the_largest_value_goes_without_it() {
+        assert!(
+            LIMITS.fits_progress(10, 1_200_000) && !Limits { operations: 1, ..LIMITS }.fits_progress(10, 1)
+        );
+        let largest = LIMITS.request - 84;
+        assert!(LIMITS.fits_swap(10, largest) && !LIMITS.fits_progress(10, largest));
+        assert!(!LIMITS.fits_swap(10, largest + 1));
     }
 
     #[test]
-    fn a_tenth_of_the_database_stays_free() {
-        assert_eq!(LIMITS.lacks_room(60 << 20, 30 << 20), None);
-        let message = LIMITS.lacks_room(60 << 20, 31 << 20).unwrap();
-        assert!(["31 MiB", "60 MiB", "90 MiB"].iter().all(|number| message.contains(*number)), "{message}");
+    fn a_value_of_half_a_page_takes_a_whole_page_and_a_large_value_little_more_than_its_size() {
+        assert!((4_096..4_200).contains(&footprint(10, 2_050)));
+        assert!(footprint(10, 1_000_000) < 1_003_000 && footprint(10, 10) < 100);
     }
 }

@@ -1,5 +1,7 @@
 //! What can be restored from snapshots and recorded revisions. The status, the agent and the plugin all ask here.
 
+use std::collections::BTreeMap;
+
 use crate::{ids::ClusterId, time::Time};
 
 /// A revision that a cluster had reached at a time.
@@ -56,7 +58,7 @@ impl Span {
             && later.from.time > self.to.time.max(self.from.time)
             && later.from.revision < self.to.revision
             // Unless a revision is used twice, a wrong clock explains it too.
-            && later.to.revision >= self.from.revision
+            && (later.to.revision > self.from.revision || later.from.revision >= self.from.revision)
     }
 
     /// The part that can be restored, which begins at the oldest snapshot.
@@ -97,9 +99,42 @@ pub struct Latest {
     pub cut_off: Option<usize>,
 }
 
-/// None if there is no snapshot.
-pub fn latest(bases: &[Base], recorded: &[Span]) -> Option<Latest> {
-    let (base, newest) = bases.iter().enumerate().max_by_key(|(_, base)| base.point.time)?;
+/// Sorts snapshots, oldest first. Those of one cluster go by their revisions, because a clock may have been wrong. Dates only
+/// place the clusters among each other.
+///
+/// `describe` also returns when the snapshot was stored, by another clock than that of its date.
+pub fn sort_snapshots<T: Clone>(all: &mut [T], now: Time, describe: impl Fn(&T) -> (Base, Time)) {
+    all.sort_by_key(|it| describe(it).0.point.time);
+    let described = Vec::from_iter(all.iter().map(describe));
+    // A cluster that goes back, as to a copy of its volume, uses revisions again. A date alone does not prove that.
+    let follows_rollback = |(base, stored): &&(Base, Time)| {
+        let mut earlier = described.iter().take_while(|(other, _)| other.point.time < base.point.time);
+        base.point.time <= now
+            && earlier.any(|(other, other_stored)| {
+                let is_confirmed = (stored > other_stored && base.point.time > *other_stored)
+                    || base.recovery > other.recovery
+                    || base.created > other.created;
+                other.cluster == base.cluster && other.point.revision > base.point.revision && is_confirmed
+            })
+    };
+    let rollbacks = Vec::from_iter(described.iter().filter(follows_rollback).map(|(base, _)| base));
+    let mut places = BTreeMap::<ClusterId, Vec<usize>>::new();
+    for (place, (base, _)) in described.iter().enumerate() {
+        base.cluster.into_iter().for_each(|cluster| places.entry(cluster).or_default().push(place));
+    }
+    for places in places.into_values() {
+        let mut own = Vec::from_iter(places.iter().map(|place| (described[*place].0, all[*place].clone())));
+        own.sort_by_cached_key(|(base, _)| {
+            let precedes = |it: &&&Base| it.cluster == base.cluster && it.point.time <= base.point.time;
+            (rollbacks.iter().filter(precedes).count(), base.point.revision)
+        });
+        places.into_iter().zip(own).for_each(|(place, (_, snapshot))| all[place] = snapshot);
+    }
+}
+
+/// `bases` are in the order of [`sort_snapshots`]. None if there is no snapshot.
+pub fn latest(bases: &[Base], recorded: &[Span], now: Time) -> Option<Latest> {
+    let (base, newest) = bases.iter().enumerate().next_back()?;
     let kept = recorded
         .iter()
         .enumerate()
@@ -111,7 +146,8 @@ pub fn latest(bases: &[Base], recorded: &[Span]) -> Option<Latest> {
         let later = span.to.time > end.time.max(newest.point.time) && !span.continues(newest);
         // A clock may have been wrong, so a higher revision counts at any time.
         if span.shares_history(newest) {
-            span.to.revision > end.revision || later && span.to.revision < end.revision
+            let went_back = later && span.to.time <= now && span.to.revision < end.revision;
+            span.to.revision > end.revision || went_back
         } else {
             later
         }
@@ -122,6 +158,8 @@ pub fn latest(bases: &[Base], recorded: &[Span]) -> Option<Latest> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+
+    const NOW: Time = Time(1_000_000);
 
     /// A cluster that makes one revision a second.
     fn point(revision: i64) -> Point {
@@ -155,7 +193,7 @@ pub(crate) mod tests {
 
     #[test]
     fn the_latest_state_never_hides_revisions_behind_a_gap() {
-        let found = |recorded: &[Span]| latest(&[base(5), base(15)], recorded).unwrap();
+        let found = |recorded: &[Span]| latest(&[base(5), base(15)], recorded, NOW).unwrap();
         let only = |recorded| Latest { base: 1, recorded, cut_off: None };
         assert_eq!(found(&[]), only(None));
         assert_eq!(found(&[span(1, 10)]), only(None));
@@ -167,15 +205,46 @@ pub(crate) mod tests {
         assert_eq!(found(&[span(1, 20), early_clock]).cut_off, Some(1));
         let idle = Span { to: Point { time: Time(99_000), ..point(20) }, ..span(20, 20) };
         assert_eq!(found(&[span(1, 20), idle]), only(Some(0)));
-        assert_eq!(latest(&[], &[span(1, 20)]), None);
+        assert_eq!(latest(&[], &[span(1, 20)], NOW), None);
+    }
+
+    /// Each snapshot is its revision, its date and when it was stored, in seconds.
+    fn sorted(snapshots: &[(i64, u64, u64)]) -> Vec<i64> {
+        let mut all = snapshots.to_vec();
+        sort_snapshots(&mut all, NOW, |&(revision, date, stored)| {
+            (Base { point: Point { revision, time: Time(date * 1_000) }, ..base(0) }, Time(stored * 1_000))
+        });
+        all.into_iter().map(|(revision, ..)| revision).collect()
+    }
+
+    #[test]
+    fn within_one_history_the_revision_decides_whatever_the_dates_say() {
+        assert_eq!(sorted(&[(2, 9_000, 100), (3, 200, 201)]), [2, 3], "a date in the future");
+        assert_eq!(sorted(&[(2, 9_000, 9_001), (3, 200, 201)]), [2, 3], "also by the store's clock");
+        assert_eq!(sorted(&[(2, 500, 100), (3, 200, 201)]), [2, 3], "a date that has passed by now");
+        assert_eq!(sorted(&[(2, 100, 101), (3, 5, 201)]), [2, 3], "a clock that was behind");
+        assert_eq!(sorted(&[(2, 500, 901), (3, 200, 900)]), [2, 3], "a copy of the folder");
+    }
+
+    #[test]
+    fn snapshots_after_a_rollback_come_last_although_their_revisions_are_lower() {
+        assert_eq!(sorted(&[(5, 100, 101), (9, 200, 201), (6, 300, 301), (7, 400, 401)]), [5, 9, 6, 7]);
+    }
+
+    #[test]
+    fn writes_after_a_clock_was_set_back_are_part_of_the_latest_state() {
+        let ahead = |revision| Point { revision, time: Time(9_000_000 + revision as u64) };
+        let recorded = [span(5, 9), Span { from: ahead(1), to: ahead(5), ..span(0, 0) }];
+        let found = latest(&[Base { point: ahead(1), ..base(0) }, base(6)], &recorded, NOW);
+        assert_eq!(found, Some(Latest { base: 1, recorded: Some(0), cut_off: None }));
     }
 
     #[test]
     fn the_latest_state_is_never_one_that_the_cluster_has_gone_back_from() {
         let again = |revision| Point { revision, time: Time(100_000 + revision as u64) };
         let recorded = [span(1, 9), Span { from: again(2), to: again(4), ..span(0, 0) }];
-        let found = latest(&[base(1), Base { point: again(2), ..base(0) }], &recorded);
+        let found = latest(&[base(1), Base { point: again(2), ..base(0) }], &recorded, NOW);
         assert_eq!(found, Some(Latest { base: 1, recorded: Some(1), cut_off: None }));
-        assert_eq!(latest(&[base(1)], &recorded).unwrap().cut_off, Some(1));
+        assert_eq!(latest(&[base(1)], &recorded, NOW).unwrap().cut_off, Some(1));
     }
 }

@@ -1,6 +1,7 @@
 //! `kubectl etcd history`: what a continuous backup has recorded, in groups or write by write.
 
 mod rows;
+mod unknown;
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use etcd_operator_kubernetes::convert::time::from_timestamp;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use self::rows::Rows;
+use self::{rows::Rows, unknown::Present};
 use super::{
     Failure, Kubernetes, Screen,
     backup::{folder, keys, point, store},
@@ -37,8 +38,9 @@ pub(super) async fn run(
     args: &HistoryArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let query = parse_query(args, Timestamp::now())?;
-    let (settings, location, flags) = match args.folder.as_deref() {
+    let now = Timestamp::now();
+    let query = parse_query(args, now)?;
+    let (settings, location, flags, present) = match args.folder.as_deref() {
         Some(name) if args.options.of.is_some() || !folder::may_be_cluster(name) => {
             if args.schedule.is_some() || args.identity_secret.is_some() {
                 return Err(Failure::refused(
@@ -47,7 +49,7 @@ pub(super) async fn run(
             }
             let mut settings = folder::settings(name, &args.options, session.flags.namespace.as_deref())?;
             keys::add(&mut settings, &args.keys)?;
-            (settings, None, String::new())
+            (settings, None, String::new(), Present::default())
         }
         _ => find_store(session.open().await?, args).await?,
     };
@@ -59,10 +61,17 @@ pub(super) async fn run(
             }
             _ => failure.into(),
         })?;
-    let mut rows = Rows::new(screen, args, &session.flags, flags, history.ends().1.revision);
+    let (first, last) = history.ends();
+    let mut rows = Rows::new(screen, args, &session.flags, flags, last.revision);
+    let mut before = unknown::find_before(&query, first);
+    // A young backup lacks a part of the default period. That matters only if nothing else is shown.
+    before.take_if(|_| args.since.is_some()).iter().try_for_each(|gap| rows.gap(gap))?;
     let mut summary = Summary::new(args, &query.prefix);
     history.read(|item| summary.add(item, &mut rows)).await?;
     summary.flush(&mut rows)?;
+    let is_empty = !rows.has_writes();
+    let after = present.find_after(&query, last, from_timestamp(now), is_empty).await;
+    before.filter(|_| is_empty).iter().chain(&after).try_for_each(|gap| rows.gap(gap))?;
     progress::stop();
     rows.finish(&describe_period(&history, &query, args))
 }
@@ -96,10 +105,10 @@ fn parse_query(args: &HistoryArgs, now: Timestamp) -> Result<Query, Failure> {
 }
 
 /// The settings and the location of the cluster's continuous backup, and the flags that a restore from it needs.
-async fn find_store(
-    kubernetes: &Kubernetes,
+async fn find_store<'a>(
+    kubernetes: &'a Kubernetes,
     args: &HistoryArgs,
-) -> Result<(Settings, Option<SnapshotLocation>, String), Failure> {
+) -> Result<(Settings, Option<SnapshotLocation>, String, Present<'a>), Failure> {
     let (namespace, name, cluster) = kubernetes.cluster_or_name(args.folder.as_deref()).await?;
     let mut backups = Backups::read(kubernetes, &namespace, &name).await?;
     if cluster.is_none() && backups == Backups::default() {
@@ -112,7 +121,8 @@ async fn find_store(
             "{name} has no continuous backup, so its writes are not recorded. To start one, run kubectl etcd backup schedule {name} --continuous. Its snapshots can still restore a prefix: see kubectl etcd backup list {name}"
         )));
     }
-    let location = &backups.schedule(&name, args.schedule.as_deref())?.spec.destination;
+    let schedule = backups.schedule(&name, args.schedule.as_deref())?;
+    let location = &schedule.spec.destination;
     let mut settings = Settings::from_env();
     settings.set("RESTORE_CLUSTER", format!("{namespace}/{name}"));
     let mut settings = store::settings(kubernetes, &namespace, location, &args.options, settings).await?;
@@ -130,7 +140,9 @@ async fn find_store(
     let named = [("schedule", &args.schedule), ("identity-secret", &args.identity_secret)];
     let flags =
         named.iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", quote(value.as_ref()?))));
-    Ok((settings, Some(location.clone()), flags.collect()))
+    let cluster = cluster.map(|cluster| (kubernetes, cluster));
+    let present = Present { cluster, trouble: unknown::describe_trouble(schedule) };
+    Ok((settings, Some(location.clone()), flags.collect(), present))
 }
 
 /// Which part of the period the backup knows.

@@ -11,6 +11,7 @@ mod original;
 mod prefix;
 
 use etcd_operator_api::EtcdCluster;
+use etcd_operator_kubernetes::client::yaml;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
@@ -52,7 +53,12 @@ pub(super) async fn run(
     let choice = choice::choose(&backups, &of, args, Timestamp::now())?;
     match (new, cluster, &args.prefix) {
         (Some(new), cluster, _) => {
-            let original = original::find(cluster.as_ref(), &backups.stored(), choice.snapshot.as_deref());
+            let mut original =
+                original::find(cluster.as_ref(), &backups.stored(), choice.snapshot.as_deref());
+            // If only Pods reach the store, the restore itself refuses a spec that protects less.
+            if let Some(chosen) = bucket::follow_target(kubernetes, &namespace, &choice, args).await {
+                original.cover(&chosen.protection, args.plaintext);
+            }
             let backup = into::Backup {
                 title: of.clone(),
                 of,
@@ -123,7 +129,7 @@ fn print_manifest(
         *outcome = json!(object);
         return screen.write(plan);
     }
-    let manifest = serde_yaml_ng::to_string(object).map_err(|error| Failure::refused(error.to_string()))?;
+    let manifest = yaml::to_string(object).map_err(Failure::refused)?;
     screen.write(&(String::from_iter(plan.lines().map(|line| format!("# {line}\n"))) + &manifest))
 }
 

@@ -16,7 +16,7 @@ pub use flags::{GlobalFlags, Impersonation};
 pub use kubernetes::Kubernetes;
 pub(crate) use kubernetes::{is_cluster_kind, list, qualified_name};
 pub use observe::{MemberProbe, Observation};
-pub(crate) use observe::{objects, observe, probe};
+pub(crate) use observe::{objects, observe, probe, read_revision};
 pub(crate) use selection::{Selection, Voter};
 pub(crate) use session::Session;
 pub(crate) use timeout::{request, with_request_timeout};

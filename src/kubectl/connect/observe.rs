@@ -60,6 +60,14 @@ pub(crate) async fn observe(kubernetes: &Kubernetes, cluster: EtcdCluster) -> Re
     Ok(probe(kubernetes, Observation::unprobed(cluster, members, pods)).await)
 }
 
+/// The highest revision of the members that serve. None if no such member answers this machine in time.
+pub(crate) async fn read_revision(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Option<i64> {
+    let observed =
+        tokio::time::timeout(2 * STRAGGLERS, observe(kubernetes, cluster.clone())).await.ok()?.ok()?;
+    let serving = observed.probes.into_values().filter(|probe| probe.serves.is_ok());
+    serving.filter_map(|probe| i64::try_from(probe.status.ok()?.revision).ok()).max()
+}
+
 /// The EtcdMembers of a cluster, and their Pods.
 pub(crate) async fn objects(
     kubernetes: &Kubernetes,

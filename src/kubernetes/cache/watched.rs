@@ -92,6 +92,16 @@ macro_rules! watched_by_cluster_ref {
 
 watched_by_cluster_ref!(EtcdPrefixRestore, EtcdSnapshotSchedule, EtcdDefrag);
 
+/// A digest of the spec in a snapshot's record. A digest stays as it is. None if the record cannot be read.
+pub(crate) fn digest_record(record: &serde_json::Value) -> Option<serde_json::Value> {
+    if record.is_string() {
+        return Some(record.clone());
+    }
+    // Through the type, so that the order of fields and explicit defaults do not count.
+    let (spec, _) = etcd_operator_api::EtcdClusterSpec::from_record(record)?;
+    Some(crate::resources::digest(&serde_json::to_string(&spec).ok()?).into())
+}
+
 impl Watched for EtcdSnapshot {
     const OWN: bool = true;
     const OPTIONAL: bool = true;
@@ -101,11 +111,11 @@ impl Watched for EtcdSnapshot {
     }
 
     fn prune(&mut self) {
-        // Only the plugin reads the record of a finished snapshot, and a schedule may keep thousands.
+        // The operator only compares the record of a finished snapshot, and a schedule may keep thousands.
         if let Some(status) = &mut self.status
             && matches!(status.phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed))
         {
-            status.cluster_spec = None;
+            status.cluster_spec = status.cluster_spec.as_ref().and_then(digest_record);
         }
     }
 }

@@ -121,6 +121,23 @@ mod tests {
     }
 
     #[test]
+    fn the_agent_learns_that_history_is_never_compacted() {
+        let restore: EtcdPrefixRestore = object(
+            json!({"clusterRef": {"name": "db"}, "source": {"pvc": {"claimName": "c"}}, "prefix": "/a/"}),
+        );
+        let value = |cluster: &EtcdCluster, name: &str| {
+            let pod = resources::prefix_restore_pod(&restore, cluster, &[], "i").unwrap();
+            let env = pod.spec.unwrap().containers.remove(0).env.unwrap();
+            env.into_iter().find(|variable| variable.name == name).and_then(|variable| variable.value)
+        };
+        for (retention, is_kept) in [("0", true), ("0s", true), ("10m", false)] {
+            let cluster =
+                object(json!({"version": "3.6.16", "options": {"autoCompactionRetention": retention}}));
+            assert_eq!(value(&cluster, "KEEPS_HISTORY").is_some(), is_kept, "{retention}");
+        }
+    }
+
+    #[test]
     fn velero_does_not_bring_back_the_pod_of_a_restore() {
         let restore: EtcdPrefixRestore = object(
             json!({"clusterRef": {"name": "db"}, "source": {"pvc": {"claimName": "c"}}, "prefix": "/a/"}),

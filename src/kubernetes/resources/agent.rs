@@ -101,6 +101,18 @@ impl ContainerInputs {
         self.set("MAX_DATABASE_BYTES", database.to_string());
         self.set("MAX_REQUEST_BYTES", request.to_string());
         self.set("MAX_TXN_OPS", operations.to_string());
+        let retention = cluster.spec.options.as_ref().and_then(|it| it.auto_compaction_retention.as_deref());
+        if retention.is_some_and(|text| !text.contains(|c| ('1'..='9').contains(&c))) {
+            self.set("KEEPS_HISTORY", "true");
+        }
+    }
+
+    /// How the cluster protects the keys that the agent copies without their database.
+    fn protection(&mut self, cluster: &EtcdCluster) {
+        self.set("CLUSTER_CLIENT_TLS", cluster.protected_spec().client_tls_mode().as_str());
+        if cluster.spec.auth.as_ref().is_some_and(|auth| auth.enabled) {
+            self.set("CLUSTER_AUTH", "true");
+        }
     }
 
     /// The endpoints, certificates and credentials for the cluster's members.
@@ -212,6 +224,7 @@ pub fn snapshot_pod(
     let name = names::snapshot_pod(owner.name, owner.uid);
     if let Some(prefix) = &snapshot.spec.prefix {
         inputs.set("KEY_PREFIX", prefix);
+        inputs.protection(cluster);
     } else {
         let spec = cluster.protected_spec();
         inputs.set("CLUSTER_CLIENT_TLS", spec.client_tls_mode().as_str());
@@ -239,7 +252,12 @@ pub fn prefix_restore_pod(
     let mut inputs = ContainerInputs::default();
     inputs.etcd(cluster, members);
     inputs.limits(cluster, members);
-    inputs.source(&restore.spec.source, cluster.protected_spec().client_tls_mode());
+    // While TLS is being turned on, members still accept what the spec no longer does.
+    let tls = members
+        .iter()
+        .map(|member| served_tls(member))
+        .fold(cluster.protected_spec().client_tls_mode(), Ord::min);
+    inputs.source(&restore.spec.source, tls);
     let id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
     inputs.set("RESTORE_REPLACES", id.unwrap_or_default());
     inputs.set("SCRATCH_DIR", SCRATCH);
@@ -249,6 +267,10 @@ pub fn prefix_restore_pod(
     inputs.set("RESTORE_NAME", owner.name);
     let created = restore.creation_timestamp().map_or(0, |time| time.0.as_second());
     inputs.set("RESTORE_CREATED", created.to_string());
+    let in_place =
+        cluster.status.as_ref().and_then(|status| status.restore_in_place.as_ref()?.replaced_at.as_ref());
+    let replaced = in_place.map_or(0, |at| at.0.as_second()).max(recorder::recovery(cluster));
+    inputs.set("DATA_REPLACED", replaced.to_string());
     restore.spec.existing_keys.iter().for_each(|word| inputs.set("EXISTING_KEYS", format!("{word:?}")));
     restore.spec.keep_writes_after.iter().for_each(|at| inputs.set("KEEP_WRITES_AFTER", at.to_string()));
     // The agent cannot tell a blocked start from a slow one, so it allows more time.
@@ -262,6 +284,20 @@ pub fn prefix_restore_pod(
     // A restored Pod has no owner, and would run unseen.
     pod.labels_mut().insert(labels::VELERO_EXCLUDE.to_owned(), "true".to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
+}
+
+/// The least that the member's client port asks for.
+fn served_tls(member: &EtcdMember) -> ClientTlsMode {
+    match member
+        .spec
+        .tls
+        .as_ref()
+        .filter(|tls| tls.client_server_secret_ref.is_some() && !tls.client_also_plain)
+    {
+        Some(tls) if tls.client_mtls => ClientTlsMode::Mutual,
+        Some(_) => ClientTlsMode::Server,
+        None => ClientTlsMode::None,
+    }
 }
 
 /// When a restore that has not begun expires, `at_least` after its creation. None if it acts only on an empty prefix, or not at all.
@@ -414,12 +450,7 @@ pub(super) fn restore_pod(
     // Tells the agent whether the spec has a password, in case the data has authentication enabled.
     inputs.secret("ETCD_USERNAME", &own, secret::USERNAME, true);
     inputs.mount(tools(), TOOLS, true);
-    let tls = match member.spec.tls.as_ref().filter(|tls| tls.client_server_secret_ref.is_some()) {
-        Some(tls) if tls.client_mtls => ClientTlsMode::Mutual,
-        Some(_) => ClientTlsMode::Server,
-        None => ClientTlsMode::None,
-    };
-    inputs.source(&restore.source, tls);
+    inputs.source(&restore.source, served_tls(member));
     let (account, identity) = (inputs.account.clone(), inputs.labels.clone());
     let agent = format!("{TOOLS}/agent");
     let (mut container, volumes) =

@@ -28,6 +28,7 @@ fn view(recorded: &[Span], bases: &[i64], lag: u64) -> ContinuousView {
         bases: bases.iter().copied().map(base).collect(),
         former: 0,
         auth_revision: 0,
+        lacks_spec: false,
         record: Some(ContinuousRecord {
             windows: vec![span(100, 1_000)],
             lag: Duration::from_secs(3),
@@ -88,6 +89,12 @@ fn changed_users_need_a_snapshot() {
     assert_eq!(reason(&changed, 1_104), Some(Reason::BackupLagging));
     changed.auth_revision = 8;
     assert_eq!(changed.needs_snapshot(at(1_301)), None);
+}
+
+#[test]
+fn a_changed_spec_needs_a_snapshot() {
+    let changed = ContinuousView { lacks_spec: true, ..view(&[span(90, 1_100)], &[100], 4) };
+    assert_eq!((changed.needs_snapshot(at(1_104)), reason(&changed, 1_104)), (Some(FOR_USERS), None));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use etcd_operator_backup::{
     show_time,
 };
 use etcd_operator_core::{kinds::windows::Point, time::Time};
+use etcd_operator_kubernetes::client::yaml;
 use k8s_openapi::ByteString;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -36,6 +37,8 @@ pub(super) struct Rows<'a, 'b> {
     shown: (Time, Arc<str>),
     buffer: String,
     is_empty: bool,
+    /// Whether a row other than a gap is printed.
+    has_writes: bool,
     /// The number of undo commands so far.
     undos: usize,
 }
@@ -103,11 +106,28 @@ impl<'a, 'b> Rows<'a, 'b> {
     ) -> Self {
         let width = (2 * last_revision.to_string().len() + 1).max("REVISIONS".len());
         let (cluster, is_reused, shown, buffer, undos) = Default::default();
-        Self { screen, args, global, flags, cluster, is_reused, width, shown, buffer, is_empty: true, undos }
+        Self {
+            screen,
+            args,
+            global,
+            flags,
+            cluster,
+            is_reused,
+            width,
+            shown,
+            buffer,
+            is_empty: true,
+            has_writes: false,
+            undos,
+        }
     }
 
     pub(super) fn begin(&mut self, cluster: String, is_reused: bool) {
         (self.cluster, self.is_reused) = (cluster, is_reused);
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        self.has_writes
     }
 
     pub(super) fn wants(&self, write: &Write) -> bool {
@@ -118,6 +138,7 @@ impl<'a, 'b> Rows<'a, 'b> {
         if !self.wants(write) {
             return Ok(());
         }
+        self.has_writes = true;
         let undo = if write.value.is_none() { self.undo(&Group::of(write)) } else { None };
         let value = write.value.as_ref().filter(|_| self.args.values);
         if self.args.output.is_data() {
@@ -155,6 +176,7 @@ impl<'a, 'b> Rows<'a, 'b> {
         if self.args.deletes && !deleted {
             return Ok(());
         }
+        self.has_writes = true;
         let undo = self.undo(group);
         if self.args.output.is_data() {
             let mut row = span("group", from, to);
@@ -244,7 +266,7 @@ impl<'a, 'b> Rows<'a, 'b> {
             self.buffer += if self.is_empty { "[\n  " } else { ",\n  " };
             serde_json::to_string(row).map_err(|error| error.to_string())
         } else {
-            serde_yaml_ng::to_string(&[row]).map_err(|error| error.to_string())
+            yaml::to_string(&vec![row])
         };
         self.buffer += &text.map_err(Failure::refused)?;
         self.end_row()

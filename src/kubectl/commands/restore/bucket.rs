@@ -1,9 +1,11 @@
 //! Finds a backup and its cluster's spec in a folder of an object store, without any of the cluster's objects.
 
+use std::time::Duration;
+
 use etcd_operator_api::{EtcdSnapshot, RestoreSource, RestoreTarget};
-use etcd_operator_backup::{Catalog, Choice, Settings, StoredSnapshot, show_time};
+use etcd_operator_backup::{Catalog, Choice, Protection, Settings, StoredSnapshot, show_time};
 use etcd_operator_core::{kinds::windows::Target, time::Time};
-use etcd_operator_kubernetes::convert::time::{from_timestamp, to_api};
+use etcd_operator_kubernetes::convert::time::{from_api, from_timestamp, to_api};
 use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::Timestamp};
 use serde_json::{Value, json};
 
@@ -17,6 +19,9 @@ use crate::{
     output::units::ago,
     progress,
 };
+
+/// A restore may be urgent, and the store may be reachable only from Pods.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Reads the folder with the credentials and keys that the restore gets in `namespace`.
 pub(super) async fn read(
@@ -70,7 +75,8 @@ pub(super) async fn read(
     snapshots
         .push(as_object(&chosen.newest, catalog.read_spec(&chosen.newest, &settings).await.unwrap_or(None))?);
     let backups = Backups { schedules: Vec::new(), snapshots };
-    let original = original::find(None, &backups.stored(), Some(&chosen.snapshot.file));
+    let mut original = original::find(None, &backups.stored(), Some(&chosen.snapshot.file));
+    original.cover(&chosen.protection, args.plaintext);
     let moment = describe(&chosen, target, from_timestamp(now));
     let mut source = RestoreSource { location, allow_plaintext: args.plaintext, ..RestoreSource::default() };
     if chosen.has_segments {
@@ -93,6 +99,25 @@ pub(super) async fn read(
     })
 }
 
+/// What the target of `choice` leads to in its store. None without a target, or if this machine cannot read the store in time.
+pub(super) async fn follow_target(
+    kubernetes: &Kubernetes,
+    namespace: &str,
+    choice: &choice::Choice,
+    args: &RestoreArgs,
+) -> Option<Choice> {
+    let RestoreTarget { time, revision, cluster, .. } = choice.source.target.as_ref()?;
+    let time = time.as_ref().map(|time| Target::Time(from_api(time)));
+    let target = revision.map(Target::Revision).or(time).unwrap_or(Target::Latest);
+    let mut settings = Settings::from_env();
+    settings.set("RESTORE_CLUSTER", cluster.clone()?);
+    let read = async {
+        let settings = store::settings(kubernetes, namespace, &choice.folder, &args.options, settings).await;
+        Catalog::open(&settings.ok()?).await.ok()?.choose(target).await.ok()
+    };
+    tokio::time::timeout(PATIENCE, read).await.ok()?
+}
+
 /// The snapshot with this name, with or without the extensions of its file.
 fn find_named(catalog: &Catalog, name: &str) -> Result<Choice, Failure> {
     let is_named =
@@ -106,7 +131,16 @@ fn find_named(catalog: &Catalog, name: &str) -> Result<Choice, Failure> {
     let newest =
         catalog.snapshots.iter().rfind(|other| other.cluster_id == found.cluster_id).unwrap_or(found);
     let (revision, time) = (found.revision, Some(found.time));
-    Ok(Choice { snapshot: found.clone(), newest: newest.clone(), has_segments: false, revision, time })
+    // No writes follow, so the snapshot's own spec says everything.
+    let protection = Protection::default();
+    Ok(Choice {
+        snapshot: found.clone(),
+        newest: newest.clone(),
+        has_segments: false,
+        revision,
+        time,
+        protection,
+    })
 }
 
 fn describe(chosen: &Choice, target: Target, now: Time) -> String {

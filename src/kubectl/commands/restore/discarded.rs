@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, RestoreTarget};
-use etcd_operator_backup::{Catalog, Settings};
-use etcd_operator_core::{ids::ClusterId, kinds::windows::Target, time::Time};
+use etcd_operator_core::{ids::ClusterId, time::Time};
 use etcd_operator_kubernetes::convert::time::from_api;
 use kube::ResourceExt as _;
 
-use super::choice::Choice;
+use super::{bucket, choice::Choice};
 use crate::{
     args::restore::RestoreArgs,
     backups::Backups,
-    commands::backup::store,
     connect::{Kubernetes, observe},
     progress,
 };
 
-/// A restore may be urgent, and the store may be reachable only from Pods.
+/// A restore may be urgent.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The number of revisions after the restored one. A transaction is one. None if it is not known.
@@ -55,17 +53,10 @@ async fn find_restored(
     let with = |revision: Option<i64>| {
         Some((stored?.artifact.cluster_id.as_ref()?.parse().ok()?, revision?, stored?.time))
     };
-    let (target, of) = match &choice.source.target {
+    let chosen = match &choice.source.target {
         None => return with(stored?.artifact.revision),
         Some(RestoreTarget { revision: Some(revision), .. }) => return with(Some(*revision)),
-        Some(RestoreTarget { time, cluster, .. }) => {
-            (time.as_ref().map_or(Target::Latest, |time| Target::Time(from_api(time))), cluster.clone()?)
-        }
+        Some(_) => bucket::follow_target(kubernetes, &cluster.namespace()?, choice, args).await?,
     };
-    let mut settings = Settings::from_env();
-    settings.set("RESTORE_CLUSTER", of);
-    let settings =
-        store::settings(kubernetes, &cluster.namespace()?, &choice.folder, &args.options, settings).await;
-    let chosen = Catalog::open(&settings.ok()?).await.ok()?.choose(target).await.ok()?;
     Some((chosen.snapshot.cluster_id?, chosen.revision?, chosen.snapshot.time))
 }

@@ -2,6 +2,7 @@
 //! known, the data gets mTLS.
 
 use etcd_operator_api::{AuthSpec, ClientTls, ClientTlsMode, EtcdCluster, EtcdClusterSpec, SelfSigned};
+use etcd_operator_backup::Protection;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 
@@ -108,6 +109,34 @@ fn minimal(stored: &[Stored<'_>], chosen: Option<&Stored<'_>>) -> Original {
 }
 
 impl Original {
+    /// Adds the protection that the restored writes had beyond the spec, which may be older than they are.
+    pub(super) fn cover(&mut self, writes: &Protection, plaintext: bool) {
+        let spec = &mut self.spec;
+        if writes.has_auth && !spec.auth.as_ref().is_some_and(|auth| auth.enabled) {
+            spec.auth.get_or_insert_default().enabled = true;
+            self.how +=
+                ". Later writes had authentication, so it gets auth with a generated password for root";
+        }
+        let has_auth = spec.auth.as_ref().is_some_and(|auth| auth.enabled);
+        let is_weaker = match (writes.client_tls.as_deref(), spec.client_tls_mode()) {
+            (Some("Server" | "Mutual"), ClientTlsMode::None) => true,
+            (Some("Mutual"), ClientTlsMode::Server) => !has_auth,
+            _ => false,
+        };
+        if is_weaker && !plaintext {
+            let client = ClientTls { self_signed: Some(SelfSigned {}), ..Default::default() };
+            spec.tls.get_or_insert_default().client = Some(client);
+            let had = if writes.is_assumed { "may have had" } else { "had" };
+            self.how += &format!(
+                ". Later writes {had} more TLS, so it gets selfSigned mTLS. List applications in spec.clients, or add --plaintext"
+            );
+        }
+        // The cluster itself had passwords without TLS.
+        if self.is_known && spec.client_tls_mode() == ClientTlsMode::None && writes.has_auth {
+            spec.auth.iter_mut().for_each(|auth| auth.allow_plaintext = true);
+        }
+    }
+
     /// Gives the spec mTLS if the data may have had it. With `plaintext`, takes all TLS away instead.
     pub(super) fn protect(&mut self, plaintext: bool) {
         let spec = &mut self.spec;

@@ -23,7 +23,7 @@ use crate::{
         follow::{Step, changes, named},
         handover,
     },
-    connect::{Kubernetes, qualified_name, quote, request},
+    connect::{Kubernetes, qualified_name, quote, read_revision, request},
     failure::Failure,
     output::Screen,
 };
@@ -65,9 +65,11 @@ impl Restore<'_> {
             dry_run: false,
         };
         handover::check_operator(kubernetes).await?;
-        // With --yes the backup is read only once.
-        let counted = if args.yes && !args.dry_run { None } else { Some(self.preview(&spec, screen).await?) };
-        spec.keep_writes_after = counted.map(|counted| counted.revision_before);
+        // The request names the revision, so that later writes are kept however late a Pod runs. With --yes, etcd is asked for the
+        // revision instead of a preview, so that the backup is read only once.
+        let asked = if args.yes && !args.dry_run { read_revision(kubernetes, cluster).await } else { None };
+        let counted = if asked.is_some() { None } else { Some(self.preview(&spec, screen).await?) };
+        spec.keep_writes_after = asked.or(counted.map(|counted| counted.revision_before));
         let saves = !is_recording && !args.skip_snapshot;
         let title = format!("Restore the keys that begin with {prefix} in {}", qualified_name(cluster));
         counted.iter().try_for_each(|counted| self.check_prefix(counted))?;
@@ -82,9 +84,6 @@ impl Restore<'_> {
         }
         ask(kubernetes, &plan, args, screen)?;
         let saved = if saves { Some(self.save(folder, screen).await?) } else { None };
-        // A write after the snapshot is in no backup, so nothing could bring it back.
-        let (saved, saved_revision) = saved.unzip();
-        spec.keep_writes_after = spec.keep_writes_after.or(saved_revision);
         let name = self.create(spec, "restore").await?;
         outcome["prefixRestore"] = json!(name);
         let fate = format!(
@@ -199,22 +198,13 @@ impl Restore<'_> {
         Ok(counted.into_inner())
     }
 
-    /// Takes the snapshot that can undo the restore, and returns its name and revision.
-    async fn save(
-        &self,
-        folder: SnapshotLocation,
-        screen: &mut Screen<'_>,
-    ) -> Result<(String, i64), Failure> {
+    /// Takes the snapshot that can undo the restore, and returns its name.
+    async fn save(&self, folder: SnapshotLocation, screen: &mut Screen<'_>) -> Result<String, Failure> {
         let name = self.name("before-restore");
         let timeout = Some(self.args.wait.limit.timeout).filter(|it| !it.is_zero()).unwrap_or(PREVIEW);
         now::create(self.kubernetes, self.cluster, &name, folder).await?;
-        let revision = match now::await_stored(self.kubernetes, self.cluster, &name, timeout, screen).await {
-            Ok(artifact) => artifact
-                .and_then(|it| it.revision)
-                .ok_or_else(|| format!("EtcdSnapshot {name} has no revision")),
-            Err(failure) => Err(failure.to_string()),
-        };
-        revision.map(|revision| (name, revision)).map_err(|why| {
+        let stored = now::await_stored(self.kubernetes, self.cluster, &name, timeout, screen).await;
+        stored.map(|_| name).map_err(|why| {
             Failure::refused(format!(
                 "{why}. No key was restored. To restore without a way back, add --skip-snapshot"
             ))
@@ -254,8 +244,7 @@ fn describe(moment: String, counted: Option<&KeyChanges>, only_missing: bool, sa
             "every write under the prefix from then until now. --only-missing keeps them".to_owned(),
         ));
     }
-    let since = if counted.is_some() { "from now on" } else { "once the restore has begun" };
-    plan.push(("outage", format!("none. A key that a client writes {since} is left alone")));
+    plan.push(("outage", "none. A key that a client writes from now on is left alone".to_owned()));
     plan.extend(
         saves
             .then(|| ("first", "the current data is saved as an EtcdSnapshot, in the same store".to_owned())),

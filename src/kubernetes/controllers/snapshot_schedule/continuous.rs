@@ -23,6 +23,7 @@ use tokio::{
 
 use super::ScheduleReconciler;
 use crate::{
+    cache::watched::digest_record,
     client::error::ApiFailure,
     convert::{
         continuous, helper_pod::agent, observed::cluster_state, restore_in_place::replaced_at, time::from_api,
@@ -121,7 +122,13 @@ impl ScheduleReconciler {
             (Some(RecorderStep::Create), Some((Err(error), _))) => Err(ApiFailure::Other(error.to_string())),
             _ => Ok(()),
         };
-        cluster.as_ref()?;
+        let cluster = cluster.as_deref()?;
+        // A snapshot would fail while its member restarts. Until then, the segments record how their writes were protected.
+        let is_settled = cluster.status.as_ref().is_some_and(|status| {
+            status.observed_generation == cluster.metadata.generation
+                && !conditions::is_true(&status.conditions, conditions::PROGRESSING)
+        });
+        let spec = cluster.protected_spec().record().filter(|_| is_settled);
         let stays = recorder(&views, now);
         let report = match stays {
             Some(at) => answers.swap_remove(at),
@@ -136,7 +143,10 @@ impl ScheduleReconciler {
                 && resources::location_key(&snapshot.spec.destination) == folder
         });
         let newest =
-            bases.clone().filter_map(|snapshot| snapshot.status.as_ref()?.artifact.as_ref()).next_back();
+            bases.clone().filter_map(|snapshot| snapshot.status.as_ref()).rfind(|it| it.artifact.is_some());
+        // An older CRD drops the record, and a further snapshot would have none either.
+        let specs =
+            [newest.and_then(|it| it.cluster_spec.as_ref()), spec.as_ref()].map(|it| digest_record(it?));
         let former = bases.clone().filter(|snapshot| {
             snapshot.creation_timestamp() <= recovered || snapshot.creation_timestamp() < replaced
         });
@@ -145,7 +155,11 @@ impl ScheduleReconciler {
             report,
             former: former.filter_map(|snapshot| continuous::base(snapshot)).count(),
             bases: bases.filter_map(|snapshot| continuous::base(snapshot)).collect(),
-            auth_revision: newest.and_then(|newest| newest.auth_revision).unwrap_or_default().unsigned_abs(),
+            auth_revision: newest
+                .and_then(|it| it.artifact.as_ref()?.auth_revision)
+                .unwrap_or_default()
+                .unsigned_abs(),
+            lacks_spec: matches!(&specs, [Some(recorded), Some(current)] if recorded != current),
             record: schedule
                 .status
                 .as_ref()

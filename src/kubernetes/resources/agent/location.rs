@@ -85,7 +85,7 @@ impl ContainerInputs {
         if source.allow_missing_hash {
             self.set("RESTORE_ALLOW_MISSING_HASH", "true");
         }
-        if !source.allow_plaintext && tls != ClientTlsMode::Mutual {
+        if !source.allow_plaintext {
             self.set("RESTORE_CLIENT_TLS", tls.as_str());
         }
     }

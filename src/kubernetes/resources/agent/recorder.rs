@@ -57,6 +57,7 @@ pub(crate) fn recorder_pod(
     inputs.location(&schedule.spec.destination, SNAPSHOTS, false);
     inputs.renewed_credentials();
     inputs.etcd(cluster, members);
+    inputs.protection(cluster);
     inputs.set("TIMELINE", timeline(owner.name, cluster));
     if let Some(seconds) = schedule.spec.continuous.as_ref().and_then(|own| own.interval_seconds) {
         inputs.set("SEGMENT_SECONDS", seconds.to_string());

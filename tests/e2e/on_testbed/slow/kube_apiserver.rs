@@ -59,8 +59,6 @@ pub(super) fn start(scene: &Scene, folder: &Path, service: &str) -> (Child, Api<
         .args(["--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24"])
         .args(["--service-account-issuer=https://tenant", "--service-account-key-file=accounts.pub"])
         .arg("--service-account-signing-key-file=accounts.key")
-        // Every event then comes from a watch on etcd itself.
-        .arg("--watch-cache=false")
         .current_dir(folder)
         .stdout(Stdio::null())
         .stderr(File::create(scene.testbed.logs().join("tenant-apiserver.log")).unwrap())

@@ -6,15 +6,19 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_api::{EtcdCluster, conditions};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshot, conditions};
 use etcd_operator_testbed::{ObjectStore, eventually};
+use futures::StreamExt as _;
 use k8s_openapi::{
     api::core::v1::{ConfigMap, Namespace, Secret},
     apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };
 use kube::{
     Api, ResourceExt as _,
-    api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, PostParams},
+    api::{
+        ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, PostParams, WatchEvent,
+        WatchParams,
+    },
 };
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -43,6 +47,23 @@ async fn list(api: &Api<DynamicObject>, count: usize) -> Vec<(String, Option<Str
         if all.len() == count { Ok(all) } else { Err(format!("{} objects", all.len())) }
     });
     listed.await.unwrap().into_iter().map(|it| (it.name_any(), it.uid(), it.data)).collect()
+}
+
+/// The names of the objects that are added after `version` and before the object `last`. Like an informer whose watch ends after each
+/// event, it resumes from that event's resourceVersion.
+async fn watch_additions(api: &Api<DynamicObject>, mut version: String, last: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    loop {
+        let events = api.watch(&WatchParams::default().disable_bookmarks(), &version).await.unwrap();
+        let event = std::pin::pin!(events).next().await.unwrap().unwrap();
+        let WatchEvent::Added(object) = event else { panic!("after version {version}: {event:?}") };
+        if object.name_any() == last {
+            names.sort();
+            return names;
+        }
+        version = object.resource_version().unwrap();
+        names.push(object.name_any());
+    }
 }
 
 /// Deletes three of twenty ConfigMaps and a CRD with forty objects, and brings them back with what `history` prints.
@@ -81,11 +102,14 @@ async fn delete_and_undo(scene: &Scene, client: kube::Client, delay: Duration) {
     // The fourth is for the CRD's APIService, which the API server creates again by itself.
     assert!(commands.len() <= 4, "{shown}");
     assert!(shown.contains("run the last one first"), "{shown}");
+    let version = maps.list(&ListParams::default()).await.unwrap().metadata.resource_version.unwrap();
     for command in commands.iter().rev() {
         println!("$ {command}\n{}", run_script(scene, &format!("{command} --yes")).await);
     }
     assert_eq!((list(&maps, 20).await, list(&orders, 40).await), before);
     assert_eq!(crds.get("orders.shop.test").await.unwrap().metadata.deletion_timestamp, None);
+    add(&maps, json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "last"}})).await.unwrap();
+    assert_eq!(watch_additions(&maps, version, "last").await, ["n03", "n07", "n11"]);
 }
 
 #[tokio::test]
@@ -153,6 +177,50 @@ async fn a_restore_from_a_plain_snapshot_loses_no_write_that_its_undo_cannot_bri
     assert!(said.contains("1 key returned"), "{said}");
     run_script(&scene, &format!("{} --only-missing --yes", said.lines().last().unwrap())).await;
     assert_eq!(count().await, written.get() + 1);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn writes_after_mtls_is_turned_on_come_back_under_mtls_with_or_without_a_new_snapshot() {
+    let mut scene = Scene::without_operator("undo-tls").await;
+    let store = snapshots::prepare(&scene).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    create::<EtcdCluster>(
+        &scene,
+        json!({"metadata": {"name": "db"}, "spec": {"version": VERSION, "replicas": 1}}),
+    )
+    .await;
+    run(&scene, "wait db --timeout 8m").await;
+    back_up(&scene, &store).await;
+    let first = scene.api::<EtcdSnapshot>().list(&ListParams::default()).await.unwrap().items[0].name_any();
+    assert!(run(&scene, "history db --deletes --identity-secret age").await.starts_with("No deletions."));
+
+    scene.edit("db", json!({"spec": {"tls": {"client": {"selfSigned": {}}}}})).await;
+    run(&scene, "wait db --timeout 8m").await;
+    let has_tls = |snapshot: &EtcdSnapshot| {
+        let status = snapshot.status.clone().unwrap_or_default();
+        status.artifact.is_some() && status.cluster_spec.is_some_and(|spec| spec["tls"].is_object())
+    };
+    scene.wait_all("a snapshot has the new spec", |all| all.iter().any(has_tls)).await;
+    let last: Value = serde_json::from_str(&etcdctl(&scene, "db", "put /secret 1 -w json").await).unwrap();
+    windows(&scene, &store, &last["header"]["revision"]).await;
+
+    // As if the cluster had been lost before that snapshot.
+    let (own, early) = (store.file("prod"), store.file("early"));
+    let copy = format!(
+        "cp -r {} {1}; find {1} -maxdepth 1 -name '*.db*' ! -name '{first}.db*' -delete",
+        own.display(),
+        early.display()
+    );
+    run_script(&scene, &copy).await;
+    for folder in ["prod", "early"] {
+        let flags = format!("--endpoint {} --secret s3 --identity-secret age --dry-run", store.endpoint());
+        let manifest = run(&scene, &format!("restore s3://backups/{folder} --into on {flags}")).await;
+        let script = format!("kubectl apply --dry-run=server -o json -f - <<'END'\n{manifest}\nEND");
+        let applied: Value = serde_json::from_str(&run_script(&scene, &script).await).unwrap();
+        assert_eq!(applied["metadata"]["name"], "on");
+        assert_eq!(applied["spec"]["tls"]["client"], json!({"selfSigned": {}}), "{folder}");
+    }
     scene.finish().await;
 }
 

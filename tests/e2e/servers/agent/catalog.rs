@@ -60,6 +60,22 @@ async fn the_newest_snapshot_of_one_cluster_is_chosen_with_or_without_an_entry()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn of_one_cluster_the_highest_revision_is_the_newest_whatever_its_date() {
+    let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
+    let place = volume(&folder.0, "");
+    for name in ["older", "newer"] {
+        fill(&server, 1).await;
+        save(&server, &place, name, name).unwrap();
+    }
+    for (name, date) in [("older", "2100"), ("older", "2002"), ("newer", "2001")] {
+        let entry = format!("catalog/{name}.db.json");
+        shell(&folder.0, &format!(r#"sed -i 's/"takenAt": "..../"takenAt": "{date}/' {entry}"#));
+        let said = latest(&place).unwrap().0;
+        assert!(said.contains("/newer.db ("), "{name} from {date}: {said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_entry_records_the_spec_and_keeps_protected_data_out_of_a_plaintext_cluster() {
     let (folder, store, server) =
         (Folder::new(), Store::start(false).await, Server::seed(version("3.6"), &[]).await);

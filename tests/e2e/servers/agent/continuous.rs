@@ -6,6 +6,7 @@ mod damage;
 mod history;
 mod interruptions;
 mod load;
+mod protection;
 mod random;
 mod stored;
 mod targets;

@@ -1,9 +1,11 @@
 //! The keys of one prefix, saved and put back beside those of others.
 
+mod undo;
+
 use std::{collections::BTreeMap, fs};
 
 use etcd_client::{Client, GetOptions, PutOptions};
-use etcd_operator_etcd::{ClusterAccess, Edit, Entry};
+use etcd_operator_etcd::{ClusterAccess, Entry};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -55,13 +57,10 @@ impl Shared {
         self.client.kv_client().get("any", None).await.unwrap().header().unwrap().revision()
     }
 
-    /// The artifact, or the exit code and why there is none. Of two variables with one name, the later counts.
-    fn agent(&self, command: &str, path: &str, own: More<'_>, more: More<'_>) -> Result<Value, String> {
-        let mut env: Env = own.iter().chain(more).map(|(name, value)| (*name, (*value).to_owned())).collect();
-        env.push(("ETCD_ENDPOINTS", format!("http://{}", self.server.client)));
-        let output = support::agent(command, &[volume(&self.folder.0, path), env]);
-        let why = format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
-        serde_json::from_slice(&output.stdout).ok().ok_or(why)
+    /// Of two variables with one name, the later counts.
+    fn settings(&self, path: &str, own: More<'_>, more: More<'_>) -> Env {
+        let env = support::changed(volume(&self.folder.0, path), &[own, more].concat());
+        support::with(env, "ETCD_ENDPOINTS", &format!("http://{}", self.server.client))
     }
 
     fn save(&self, prefix: &str, more: More<'_>) -> Result<Value, String> {
@@ -71,10 +70,14 @@ impl Shared {
             ("SNAPSHOT_UID", "s"),
             ("SNAPSHOT_DEST_KIND", "pvc"),
         ];
-        self.agent("save-prefix", "", &own, more)
+        run("save-prefix", self.settings("", &own, more))
     }
 
     fn restore(&self, uid: &str, prefix: &str, more: More<'_>) -> Result<Value, String> {
+        run("restore-prefix", self.request(uid, prefix, more))
+    }
+
+    fn request(&self, uid: &str, prefix: &str, more: More<'_>) -> Env {
         let own = [
             ("RESTORE_UID", uid),
             ("RESTORE_CREATED", "100"),
@@ -83,23 +86,33 @@ impl Shared {
             ("MAX_REQUEST_BYTES", "1572864"),
             ("MAX_TXN_OPS", "128"),
         ];
-        self.agent("restore-prefix", "one.db", &own, more)
+        self.settings("one.db", &own, more)
     }
 
     /// One with a file that [`Self::interrupt`] leaves half restored.
     async fn with_small_requests() -> Self {
         let etcd = Self::start("3.6", &["--max-request-bytes=65536"]).await;
         etcd.fill("/a/", 150, 10).await;
-        etcd.fill("/a/large", 4, 40_000).await;
+        etcd.fill("/a/large", 4, 65_400).await;
         etcd.save("/a/", &[]).unwrap();
         etcd
     }
 
-    /// The agent does not know the limit, so etcd takes its first transaction and refuses the second.
+    /// The agent does not know the limit, so etcd takes the small keys and refuses a large key together with the progress.
     async fn interrupt(&self, uid: &str, prefix: &str, more: More<'_>) {
         fails(self.restore(uid, prefix, more), &["status: 1", "request is too large"]);
-        assert_eq!(self.under(prefix).await.len(), 127);
+        // It follows the transactions that were still in flight.
+        self.put("tick", "").await;
+        assert!((1..154).contains(&self.under(prefix).await.len()));
     }
+}
+
+/// The artifact, or the exit code and why there is none. Each attempt has a new scratch folder, like a new Pod.
+fn run(command: &str, env: Env) -> Result<Value, String> {
+    let scratch = Folder::new();
+    let output = support::agent(command, &[support::with(env, "SCRATCH_DIR", scratch.0.to_str().unwrap())]);
+    let why = format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).ok().ok_or(why)
 }
 
 #[track_caller]
@@ -193,7 +206,7 @@ async fn a_damaged_file_is_refused_by_name_before_any_write_and_a_good_one_start
         fs::write(&file, content).unwrap();
         fails(etcd.restore("r", "/a/", &[REPLACE]), &["one.db", why]);
     }
-    assert_eq!(etcd.revision().await, 201);
+    assert_eq!(etcd.revision().await, 202, "only the start is recorded");
 
     fs::write(etcd.folder.0.join("good"), good).unwrap();
     support::shell(&etcd.folder.0, "gzip <good | head -c -1 >one.db");
@@ -263,7 +276,7 @@ async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
     etcd.put("/a/later", "acknowledged").await;
     let (before, older) = (etcd.revision().await, [REPLACE, ("RESTORE_CREATED", "99")]);
     fails(etcd.restore("first", "/a/", &older), &["status: 0", "a newer", "Nothing was changed"]);
-    assert_eq!(etcd.revision().await, before);
+    assert_eq!(etcd.revision().await, before + 1, "only the start is recorded");
     etcd.restore("elsewhere", "/b/", &older).unwrap();
     etcd.restore("third", "/a/", &[REPLACE, ("RESTORE_CREATED", "101")]).unwrap();
 }
@@ -298,7 +311,7 @@ async fn copies_are_refused_before_the_cluster_reaches_its_quota() {
         let outcome = etcd.restore(&n.to_string(), &format!("/{n}/"), &[("MAX_DATABASE_BYTES", "4000000")]);
         if let Err(why) = outcome {
             assert!(n > 0 && why.contains("quotaBackendBytes"), "{n}: {why}");
-            assert_eq!(why.contains("Nothing was changed"), etcd.revision().await == before, "{why}");
+            assert!(why.contains("Nothing was changed") && etcd.revision().await == before, "{why}");
             etcd.put("/other/key", "still writes").await;
             return;
         }
@@ -309,7 +322,7 @@ async fn copies_are_refused_before_the_cluster_reaches_its_quota() {
 #[tokio::test(flavor = "multi_thread")]
 async fn values_at_the_request_limit_come_back_with_authentication_on() {
     let mut etcd = Shared::start("3.6", &["--max-request-bytes=65536", "--bcrypt-cost=4"]).await;
-    etcd.fill("/a/", 3, 65_536 - 64 - 7).await;
+    etcd.fill("/a/", 3, 65_536 - 64 - 2 * 7).await;
     etcd.client.user_add("root", "secret", None).await.unwrap();
     etcd.client.user_grant_role("root", "root").await.unwrap();
     etcd.client.auth_enable().await.unwrap();
@@ -332,15 +345,16 @@ async fn a_scan_has_every_key_of_one_revision_in_bounded_pages_or_fails_after_a_
     let urls = vec![format!("http://{}", etcd.server.client)];
     let keys = ClusterAccess { urls, cluster_id: None, tls: None, user: None }.keys().await.unwrap();
     let entry = |key: Vec<u8>| Entry { key, ..Entry::default() };
-    let (fence, mut revision) = (entry(b"fence".to_vec()), 0);
+    let mut fence = entry(b"fence".to_vec());
     // Enough keys that the range is narrowed, also at the bytes 0 and 0xFF.
     for first in [0, b'm', 0xFF] {
         for second in 244..=0xFF_u8 {
             let batch: Vec<Entry> = (0..100_u8).map(|n| entry(vec![b'a', b'/', first, second, n])).collect();
-            revision = keys.commit(&fence, revision, Edit::Create, &batch).await.unwrap().unwrap();
+            fence.revision = keys.commit(&fence, &batch).await.unwrap().unwrap();
         }
     }
-    assert_eq!(keys.commit(&fence, revision - 1, Edit::Put, &[]).await.unwrap(), None, "an old fence holds");
+    fence.revision -= 1;
+    assert_eq!(keys.commit(&fence, &[]).await.unwrap(), None, "an old fence holds");
     // More than one answer may have, right after small values.
     etcd.fill("a/n", 16, 1_500_000).await;
     let expected: Vec<_> = etcd.under("a/").await.into_iter().collect();
@@ -372,4 +386,24 @@ async fn the_stored_file_of_format_1_is_restored() {
     );
     let lease = etcd.pair("/a/2").await.lease();
     assert_eq!(etcd.client.lease_time_to_live(lease, None).await.unwrap().granted_ttl(), 1_234);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protected_keys_do_not_reach_a_prefix_of_a_cluster_that_protects_less() {
+    let mut etcd = Shared::start("3.6", &["--bcrypt-cost=4"]).await;
+    etcd.put("/a/secret", "1").await;
+    etcd.save("/a/", &[("CLUSTER_CLIENT_TLS", "Mutual")]).unwrap();
+    let (plain, mutual) = (("RESTORE_CLIENT_TLS", "None"), ("RESTORE_CLIENT_TLS", "Mutual"));
+    fails(etcd.restore("r", "/b/", &[plain]), &["is from a cluster with TLS"]);
+    etcd.restore("r", "/b/", &[mutual]).unwrap();
+
+    etcd.client.user_add("root", "secret", None).await.unwrap();
+    etcd.client.user_grant_role("root", "root").await.unwrap();
+    etcd.client.auth_enable().await.unwrap();
+    let place = support::with(volume(&etcd.folder.0, ""), "ETCD_PASSWORD", "secret");
+    support::save(&etcd.server, &place, "whole", "w").unwrap();
+    let open = Shared { folder: etcd.folder, ..Shared::start("3.6", &[]).await };
+    let snapshot = ("PVC_SUBPATH", "whole.db");
+    fails(open.restore("r", "/a/", &[snapshot, mutual]), &["is from a cluster with authentication"]);
+    open.restore("r", "/a/", &[snapshot]).unwrap();
 }

@@ -50,6 +50,38 @@ fn a_deleted_cluster_comes_back_with_its_recorded_spec_and_the_version_of_its_da
 }
 
 #[test]
+fn writes_that_had_more_protection_than_the_recorded_spec_get_it_too() {
+    let covered = |tls: &str, has_auth: bool, plaintext: bool| {
+        let snapshots = [snapshot(1, "a", &json!({"version": "3.6.16"}))];
+        let backups: Backups =
+            serde_json::from_value(json!({"schedules": [], "snapshots": snapshots})).unwrap();
+        let mut writes = etcd_operator_backup::Protection::default();
+        (writes.client_tls, writes.has_auth) = (Some(tls.to_owned()), has_auth);
+        let mut original = original::find(None, &backups.stored(), Some("s1"));
+        original.cover(&writes, plaintext);
+        original.protect(plaintext);
+        assert_eq!(original.spec.invalid(), []);
+        (json!(original.spec)["tls"].clone(), original.spec.auth.is_some_and(|auth| auth.enabled))
+    };
+    assert_eq!(covered("None", false, false), (Value::Null, false));
+    assert_eq!(covered("Mutual", false, false), (mutual(), false));
+    assert_eq!(covered("None", true, false), (Value::Null, true));
+    assert_eq!(covered("Server", true, true), (Value::Null, true));
+}
+
+#[test]
+fn the_snapshot_with_the_highest_revision_is_the_last_whatever_its_date() {
+    let mut snapshots = [snapshot(1, "a", &Value::Null), snapshot(2, "a", &Value::Null)];
+    for (snapshot, revision) in snapshots.iter_mut().zip([2, 3]) {
+        snapshot["status"]["artifact"]["revision"] = json!(revision);
+        snapshot["status"]["artifact"]["clusterID"] = json!("00000000000000aa");
+    }
+    snapshots[0]["status"]["startedAt"] = json!("2026-06-01T00:00:00Z");
+    let backups: Backups = serde_json::from_value(json!({"schedules": [], "snapshots": snapshots})).unwrap();
+    assert_eq!(backups.stored().last().unwrap().artifact.revision, Some(3));
+}
+
+#[test]
 fn data_whose_spec_is_not_known_gets_mtls_unless_the_user_asks_for_plaintext() {
     let plain = json!({"version": "3.6.16"});
     for record in [Value::Null, json!({"version": 7})] {

@@ -29,6 +29,23 @@ fn rows(store: &Store, arguments: &str, fields: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn writes_that_the_backup_lacks_are_a_gap_in_every_format_and_yaml_keeps_strings() {
+    let store = Store::start(false).await;
+    let (server, mut recorder) = begin(&packed_for(store.at("prod"), &["old"])).await;
+    recorder.reaches(put(&server, "on", "1_000").await).await;
+    recorder.kill().await;
+    server.raw().await.delete("on", None).await.unwrap();
+
+    assert_eq!(rows(&store, "--deletes", "type fromRevision"), json!([["gap", 2]]));
+    assert!(history(&store, "--deletes -o yaml").unwrap().contains("type: gap"));
+    let table = history(&store, "--deletes").unwrap();
+    assert!(table.contains("GAP") && !table.contains("No deletions"), "{table}");
+    assert!(history(&store, "--deletes --until 2").unwrap().starts_with("No deletions."));
+    let yaml = history(&store, "--values -o yaml").unwrap().replace('\'', "\"");
+    assert!(yaml.contains(r#"key: "on""#) && yaml.contains(r#"value: "1_000""#), "{yaml}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn it_shows_each_write_and_its_undo_after_a_compaction_and_a_lost_segment_as_a_gap() {
     let store = Store::start(false).await;
     let (server, mut recorder) = begin(&packed_for(store.at("prod"), &["old"])).await;

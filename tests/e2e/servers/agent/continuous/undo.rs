@@ -173,6 +173,31 @@ async fn a_restore_does_not_take_the_writes_of_another_for_a_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_that_etcd_has_compacted_is_found_in_the_backup_and_stays() {
+    let (folder, scratch) = (Folder::new(), Folder::new());
+    let place = crate::agent::support::volume(&folder.0, "");
+    let (server, mut recorder) = begin(&place).await;
+    let mut client = server.raw().await;
+    put(&server, "/a/by-mistake", "1").await;
+    let target = put(&server, "/a/on-purpose", "1").await;
+    recorder.reaches(target).await;
+    for key in ["/a/by-mistake", "/a/on-purpose"] {
+        client.delete(key, None).await.unwrap();
+    }
+    client.compact(put(&server, "/a/later", "1").await, None).await.unwrap();
+    let own = [
+        ("EXISTING_KEYS", "Replace"),
+        ("RESTORE_TARGET", &target.to_string()),
+        ("KEEP_WRITES_AFTER", &(target + 1).to_string()),
+        ("SCRATCH_DIR", scratch.0.to_str().unwrap()),
+    ];
+    let request = request(&server, &place, 1, "/a/", &own);
+    let output = agent("restore-prefix", &[request]);
+    let keys = Vec::from_iter(state(&client).await.1.into_keys());
+    assert_eq!(keys, [&b"/a/by-mistake"[..], b"/a/later"], "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restored_prefix_equals_the_model() {
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let seed = number("SEED").unwrap_or_else(rand::random);
