@@ -553,14 +553,14 @@ spec:
                             - message: a permission needs exactly one of prefix and key
                               rule: has(self.prefix) != has(self.key)
                             - message: rangeEnd needs a key that sorts before it
-                              rule: '!has(self.rangeEnd) || (has(self.key) && self.key < self.rangeEnd)'
+                              rule: "!has(self.rangeEnd) || (has(self.key) && self.key < self.rangeEnd)"
                           maxItems: 8
                           type: array
                       required:
                       - name
                       type: object
                       x-kubernetes-validations:
-                      - message: 'this role name is reserved. Use neither root nor a name that begins with etcd-operator:'
+                      - message: "this role name is reserved. Use neither root nor a name that begins with etcd-operator:"
                         rule: self.name != 'root' && !self.name.startsWith('etcd-operator:')
                     maxItems: 32
                     type: array
@@ -574,7 +574,7 @@ spec:
                       operator cannot use the Secret.
                     properties:
                       name:
-                        default: ''
+                        default: ""
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
@@ -604,7 +604,7 @@ spec:
                               pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                               type: string
                               x-kubernetes-validations:
-                              - message: 'write the name of an object: lower-case letters, digits, - and .'
+                              - message: "write the name of an object: lower-case letters, digits, - and ."
                                 rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                           required:
                           - name
@@ -625,7 +625,7 @@ spec:
                       - name
                       type: object
                       x-kubernetes-validations:
-                      - message: 'this user name is reserved. Use neither root nor a name that begins with etcd-operator:'
+                      - message: "this user name is reserved. Use neither root nor a name that begins with etcd-operator:"
                         rule: self.name != 'root' && !self.name.startsWith('etcd-operator:')
                     maxItems: 32
                     type: array
@@ -654,8 +654,8 @@ spec:
                             type: boolean
                           allowPlaintext:
                             description: |-
-                              Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
-                              although this cluster has neither mTLS nor auth.
+                              Accept the backup of a cluster with client TLS although this cluster has none, the backup of a cluster with mTLS
+                              although this cluster has neither mTLS nor auth, or keys that were written under auth although this cluster has none.
                             type: boolean
                           azure:
                             description: Azure Blob Storage.
@@ -674,7 +674,7 @@ spec:
                                   etcd-operator-backup.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
@@ -682,7 +682,7 @@ spec:
                                 description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                                 type: string
                               key:
-                                description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                                description: "For a destination: the folder. For a restore: the exact name of the blob."
                                 type: string
                             required:
                             - account
@@ -717,7 +717,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                     x-kubernetes-validations:
-                                    - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                    - message: "write the name of an object: lower-case letters, digits, - and ."
                                       rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                                 required:
                                 - name
@@ -737,12 +737,12 @@ spec:
                                   ServiceAccount etcd-operator-backup.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
                               key:
-                                description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                                description: "For a destination: the folder. For a restore: the exact name of the object."
                                 type: string
                             required:
                             - bucket
@@ -755,7 +755,7 @@ spec:
                                 minLength: 1
                                 type: string
                               subPath:
-                                description: 'For a destination: the directory. For a restore: the exact file.'
+                                description: "For a destination: the directory. For a restore: the exact file."
                                 type: string
                             required:
                             - claimName
@@ -773,7 +773,7 @@ spec:
                                   etcd-operator-backup is used.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
@@ -787,7 +787,7 @@ spec:
                                   used for an IP address, a Service, and a bucket name that is not valid in a host name.
                                 type: boolean
                               key:
-                                description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                                description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                                 type: string
                               region:
                                 description: Region, where the object store has regions.
@@ -801,7 +801,7 @@ spec:
                             description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
                             properties:
                               allowEmpty:
-                                description: 'With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.'
+                                description: "With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty."
                                 type: boolean
                               cluster:
                                 description: The EtcdCluster that was backed up, as name, namespace/name or cluster ID. Needed if the folder has backups of several.
@@ -822,14 +822,14 @@ spec:
                                 type: string
                             type: object
                             x-kubernetes-validations:
-                            - message: 'a target needs exactly one of latest: true, time and revision'
-                              rule: '(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1'
-                            - message: 'target.allowEmpty needs latest: true'
-                              rule: '!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)'
+                            - message: "a target needs exactly one of latest: true, time and revision"
+                              rule: "(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1"
+                            - message: "target.allowEmpty needs latest: true"
+                              rule: "!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)"
                         type: object
                         x-kubernetes-validations:
                         - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                          rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                          rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
                     required:
                     - source
                     type: object
@@ -898,12 +898,12 @@ spec:
                     - RequireDualStack
                     type: string
                   loadBalancerClass:
-                    description: 'With type LoadBalancer: the controller that provides it. Kubernetes changes it only if you delete the Service.'
+                    description: "With type LoadBalancer: the controller that provides it. Kubernetes changes it only if you delete the Service."
                     maxLength: 317
                     minLength: 1
                     type: string
                   loadBalancerSourceRanges:
-                    description: 'With type LoadBalancer: the networks that may connect, such as 10.0.0.0/8, if the cloud supports that.'
+                    description: "With type LoadBalancer: the networks that may connect, such as 10.0.0.0/8, if the cloud supports that."
                     items:
                       maxLength: 64
                       type: string
@@ -913,7 +913,7 @@ spec:
                     - message: each range needs a prefix length. For one address, write 192.0.2.1/32
                       rule: self.all(range, range.contains('/'))
                   trafficDistribution:
-                    description: 'Which members a client prefers: PreferClose, PreferSameZone or PreferSameNode, as far as Kubernetes supports them.'
+                    description: "Which members a client prefers: PreferClose, PreferSameZone or PreferSameNode, as far as Kubernetes supports them."
                     enum:
                     - PreferClose
                     - PreferSameZone
@@ -978,8 +978,8 @@ spec:
                     rule: self.name != 'root'
                   - message: a client's name has only letters, digits and -_.@, and begins with a letter or a digit
                     rule: self.name.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.@]*$')
-                  - message: 'httpGateway excludes commonName: true, because etcd''s gateway refuses a certificate with a CN'
-                    rule: '!(has(self.httpGateway) && self.httpGateway && has(self.commonName) && self.commonName)'
+                  - message: "httpGateway excludes commonName: true, because etcd's gateway refuses a certificate with a CN"
+                    rule: "!(has(self.httpGateway) && self.httpGateway && has(self.commonName) && self.commonName)"
                 maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:
@@ -1018,13 +1018,13 @@ spec:
                     description: HTTP proxy for the object store. Helper Pods always reach etcd directly.
                     properties:
                       httpProxy:
-                        description: '`HTTP_PROXY`: URL of the proxy for http endpoints. Not used with workload identity.'
+                        description: "`HTTP_PROXY`: URL of the proxy for http endpoints. Not used with workload identity."
                         type: string
                       httpsProxy:
-                        description: '`HTTPS_PROXY`: URL of the proxy for https endpoints.'
+                        description: "`HTTPS_PROXY`: URL of the proxy for https endpoints."
                         type: string
                       noProxy:
-                        description: '`NO_PROXY`: hosts, domains and CIDRs that are reached directly, separated by commas.'
+                        description: "`NO_PROXY`: hosts, domains and CIDRs that are reached directly, separated by commas."
                         type: string
                     type: object
                   resources:
@@ -1056,7 +1056,7 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: write a quantity without B and without a space, such as 512Mi or 4Gi
-                          rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self) || isQuantity(string(self[k])))"
                       requests:
                         additionalProperties:
                           anyOf:
@@ -1067,7 +1067,7 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: write a quantity without B and without a space, such as 512Mi or 4Gi
-                          rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self) || isQuantity(string(self[k])))"
                     type: object
                 type: object
               imagePullSecrets:
@@ -1075,7 +1075,7 @@ spec:
                 items:
                   properties:
                     name:
-                      default: ''
+                      default: ""
                       type: string
                   type: object
                   x-kubernetes-map-type: atomic
@@ -1127,7 +1127,7 @@ spec:
                     - map
                     type: string
                   cipherSuites:
-                    description: '`--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go''s names. Absent means Go''s defaults.'
+                    description: "`--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go's names. Absent means Go's defaults."
                     items:
                       enum:
                       - TLS_AES_128_GCM_SHA256
@@ -1190,7 +1190,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                             x-kubernetes-validations:
-                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                            - message: "write the name of an object: lower-case letters, digits, - and ."
                               rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
@@ -1213,7 +1213,7 @@ spec:
                     - signMethod
                     type: object
                   logLevel:
-                    description: '`--log-level`. Absent means etcd''s info.'
+                    description: "`--log-level`. Absent means etcd's info."
                     enum:
                     - debug
                     - info
@@ -1231,13 +1231,13 @@ spec:
                     minimum: 16384.0
                     type: integer
                   maxSnapshots:
-                    description: '`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd''s 5.'
+                    description: "`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd's 5."
                     format: int32
                     maximum: 2147483647.0
                     minimum: 0.0
                     type: integer
                   maxTxnOps:
-                    description: '`--max-txn-ops`: operations in one transaction. Absent means etcd''s 128.'
+                    description: "`--max-txn-ops`: operations in one transaction. Absent means etcd's 128."
                     format: int32
                     maximum: 2147483647.0
                     minimum: 1.0
@@ -1251,7 +1251,7 @@ spec:
                     minimum: 0.0
                     type: integer
                   metrics:
-                    description: '`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd''s basic.'
+                    description: "`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd's basic."
                     enum:
                     - basic
                     - extensive
@@ -1271,7 +1271,7 @@ spec:
                     minimum: 1.0
                     type: integer
                   tlsMinVersion:
-                    description: '`--tls-min-version`, for clients and peers. Absent means etcd''s TLS1.2.'
+                    description: "`--tls-min-version`, for clients and peers. Absent means etcd's TLS1.2."
                     enum:
                     - TLS1.2
                     - TLS1.3
@@ -1294,11 +1294,11 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
-                  rule: '(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)'
+                  rule: "(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)"
                 - message: cipherSuites cannot be combined with tlsMinVersion TLS1.3, whose suites are fixed. etcd would not start
-                  rule: '!has(self.cipherSuites) || size(self.cipherSuites) == 0 || !has(self.tlsMinVersion) || self.tlsMinVersion != ''TLS1.3'''
+                  rule: "!has(self.cipherSuites) || size(self.cipherSuites) == 0 || !has(self.tlsMinVersion) || self.tlsMinVersion != 'TLS1.3'"
                 - message: cipherSuites needs TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256. HTTP/2 requires one, and etcd serves no client without it
-                  rule: '!has(self.cipherSuites) || size(self.cipherSuites) == 0 || ''TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256'' in self.cipherSuites || ''TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256'' in self.cipherSuites'
+                  rule: "!has(self.cipherSuites) || size(self.cipherSuites) == 0 || 'TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256' in self.cipherSuites || 'TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256' in self.cipherSuites"
               podSecurityContext:
                 description: |-
                   Security context of the Pods of members and of helper Pods, as in a Pod. Absent means user, group and fsGroup 65532.
@@ -1387,7 +1387,7 @@ spec:
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
                 x-kubernetes-validations:
-                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                - message: "write the name of an object: lower-case letters, digits, - and ."
                   rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
               progressDeadlineSeconds:
                 default: 600
@@ -1430,7 +1430,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: write a quantity without B and without a space, such as 512Mi or 4Gi
-                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
+                      rule: "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self) || isQuantity(string(self[k])))"
                   requests:
                     additionalProperties:
                       anyOf:
@@ -1441,7 +1441,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: write a quantity without B and without a space, such as 512Mi or 4Gi
-                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
+                      rule: "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self) || isQuantity(string(self[k])))"
                 type: object
               restoreInPlace:
                 description: Replaces all data of this cluster with a snapshot, once.
@@ -1453,7 +1453,7 @@ spec:
                     pattern: ^[0-9a-f]{1,16}$
                     type: string
                     x-kubernetes-validations:
-                    - message: 'write the value of status.clusterID: up to 16 hex digits, in lower case and in quotes'
+                    - message: "write the value of status.clusterID: up to 16 hex digits, in lower case and in quotes"
                       rule: self.matches("^[0-9a-f]{1,16}$")
                   skipSnapshot:
                     description: Discards the current data without a snapshot. A cluster without a quorum cannot be saved.
@@ -1481,7 +1481,7 @@ spec:
                                   etcd-operator-backup.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
@@ -1489,7 +1489,7 @@ spec:
                                 description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                                 type: string
                               key:
-                                description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                                description: "For a destination: the folder. For a restore: the exact name of the blob."
                                 type: string
                             required:
                             - account
@@ -1524,7 +1524,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                     x-kubernetes-validations:
-                                    - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                    - message: "write the name of an object: lower-case letters, digits, - and ."
                                       rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                                 required:
                                 - name
@@ -1544,12 +1544,12 @@ spec:
                                   ServiceAccount etcd-operator-backup.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
                               key:
-                                description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                                description: "For a destination: the folder. For a restore: the exact name of the object."
                                 type: string
                             required:
                             - bucket
@@ -1562,7 +1562,7 @@ spec:
                                 minLength: 1
                                 type: string
                               subPath:
-                                description: 'For a destination: the directory. For a restore: the exact file.'
+                                description: "For a destination: the directory. For a restore: the exact file."
                                 type: string
                             required:
                             - claimName
@@ -1580,7 +1580,7 @@ spec:
                                   etcd-operator-backup is used.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
@@ -1594,7 +1594,7 @@ spec:
                                   used for an IP address, a Service, and a bucket name that is not valid in a host name.
                                 type: boolean
                               key:
-                                description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                                description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                                 type: string
                               region:
                                 description: Region, where the object store has regions.
@@ -1607,7 +1607,7 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                          rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                          rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
                     required:
                     - destination
                     type: object
@@ -1621,8 +1621,8 @@ spec:
                         type: boolean
                       allowPlaintext:
                         description: |-
-                          Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
-                          although this cluster has neither mTLS nor auth.
+                          Accept the backup of a cluster with client TLS although this cluster has none, the backup of a cluster with mTLS
+                          although this cluster has neither mTLS nor auth, or keys that were written under auth although this cluster has none.
                         type: boolean
                       azure:
                         description: Azure Blob Storage.
@@ -1641,7 +1641,7 @@ spec:
                               etcd-operator-backup.
                             properties:
                               name:
-                                default: ''
+                                default: ""
                                 type: string
                             type: object
                             x-kubernetes-map-type: atomic
@@ -1649,7 +1649,7 @@ spec:
                             description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                             type: string
                           key:
-                            description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                            description: "For a destination: the folder. For a restore: the exact name of the blob."
                             type: string
                         required:
                         - account
@@ -1684,7 +1684,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                                 x-kubernetes-validations:
-                                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                - message: "write the name of an object: lower-case letters, digits, - and ."
                                   rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                             required:
                             - name
@@ -1704,12 +1704,12 @@ spec:
                               ServiceAccount etcd-operator-backup.
                             properties:
                               name:
-                                default: ''
+                                default: ""
                                 type: string
                             type: object
                             x-kubernetes-map-type: atomic
                           key:
-                            description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                            description: "For a destination: the folder. For a restore: the exact name of the object."
                             type: string
                         required:
                         - bucket
@@ -1722,7 +1722,7 @@ spec:
                             minLength: 1
                             type: string
                           subPath:
-                            description: 'For a destination: the directory. For a restore: the exact file.'
+                            description: "For a destination: the directory. For a restore: the exact file."
                             type: string
                         required:
                         - claimName
@@ -1740,7 +1740,7 @@ spec:
                               etcd-operator-backup is used.
                             properties:
                               name:
-                                default: ''
+                                default: ""
                                 type: string
                             type: object
                             x-kubernetes-map-type: atomic
@@ -1754,7 +1754,7 @@ spec:
                               used for an IP address, a Service, and a bucket name that is not valid in a host name.
                             type: boolean
                           key:
-                            description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                            description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                             type: string
                           region:
                             description: Region, where the object store has regions.
@@ -1768,7 +1768,7 @@ spec:
                         description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
                         properties:
                           allowEmpty:
-                            description: 'With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.'
+                            description: "With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty."
                             type: boolean
                           cluster:
                             description: The EtcdCluster that was backed up, as name, namespace/name or cluster ID. Needed if the folder has backups of several.
@@ -1789,14 +1789,14 @@ spec:
                             type: string
                         type: object
                         x-kubernetes-validations:
-                        - message: 'a target needs exactly one of latest: true, time and revision'
-                          rule: '(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1'
-                        - message: 'target.allowEmpty needs latest: true'
-                          rule: '!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)'
+                        - message: "a target needs exactly one of latest: true, time and revision"
+                          rule: "(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1"
+                        - message: "target.allowEmpty needs latest: true"
+                          rule: "!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)"
                     type: object
                     x-kubernetes-validations:
                     - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                      rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                      rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
                   stopFirst:
                     description: If there is no room for one more Pod, stop the members before the source is checked. The outage is longer.
                     type: boolean
@@ -1805,23 +1805,23 @@ spec:
                 - source
                 type: object
                 x-kubernetes-validations:
-                - message: 'restoreInPlace needs either snapshotBefore, which saves the present data, or skipSnapshot: true'
+                - message: "restoreInPlace needs either snapshotBefore, which saves the present data, or skipSnapshot: true"
                   rule: has(self.snapshotBefore) != (has(self.skipSnapshot) && self.skipSnapshot)
                 - message: restoreInPlace.source must name the snapshot itself, in s3.key or pvc.subPath, or have a target
                   rule: has(self.source.target) || (has(self.source.azure) && has(self.source.azure.key)) || (has(self.source.gcs) && has(self.source.gcs.key)) || (has(self.source.s3) && has(self.source.s3.key) && size(self.source.s3.key) > 0) || (has(self.source.pvc) && has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)
                 - message: restoreInPlace never empties a cluster. Remove source.target.allowEmpty
-                  rule: '!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty'
+                  rule: "!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty"
               storage:
                 default:
-                  medium: ''
+                  medium: ""
                   size: 1Gi
                 description: Storage for each member's data directory.
                 properties:
                   medium:
-                    default: ''
-                    description: '"" is a PersistentVolumeClaim, "Memory" a tmpfs that is lost together with its Pod.'
+                    default: ""
+                    description: "\"\" is a PersistentVolumeClaim, \"Memory\" a tmpfs that is lost together with its Pod."
                     enum:
-                    - ''
+                    - ""
                     - Memory
                     type: string
                     x-kubernetes-validations:
@@ -1872,7 +1872,7 @@ spec:
                                 type: string
                               kind:
                                 default: Issuer
-                                description: 'Issuer (in the cluster''s namespace) or ClusterIssuer. With group: a kind of that group.'
+                                description: "Issuer (in the cluster's namespace) or ClusterIssuer. With group: a kind of that group."
                                 type: string
                               name:
                                 description: Name of the issuer.
@@ -1893,7 +1893,7 @@ spec:
                                 type: string
                               kind:
                                 default: Issuer
-                                description: 'Issuer (in the cluster''s namespace) or ClusterIssuer. With group: a kind of that group.'
+                                description: "Issuer (in the cluster's namespace) or ClusterIssuer. With group: a kind of that group."
                                 type: string
                               name:
                                 description: Name of the issuer.
@@ -1912,7 +1912,7 @@ spec:
                         description: Secret with the tls.crt and tls.key of the operator's client certificate. Setting it turns mTLS on.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -1927,18 +1927,18 @@ spec:
                           ca.crt must have the CAs of both server and clients, because etcd presents the certificate to itself.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                     type: object
                     x-kubernetes-validations:
                     - message: tls.client needs exactly one of serverSecretRef, certManager and selfSigned
-                      rule: '[has(self.serverSecretRef), has(self.certManager), has(self.selfSigned)].filter(set, set).size() == 1'
-                    - message: 'tls.client.operatorClientSecretRef cannot be combined with certManager: set certManager.operatorClientIssuerRef instead'
-                      rule: '!has(self.certManager) || !has(self.operatorClientSecretRef)'
+                      rule: "[has(self.serverSecretRef), has(self.certManager), has(self.selfSigned)].filter(set, set).size() == 1"
+                    - message: "tls.client.operatorClientSecretRef cannot be combined with certManager: set certManager.operatorClientIssuerRef instead"
+                      rule: "!has(self.certManager) || !has(self.operatorClientSecretRef)"
                     - message: tls.client.operatorClientSecretRef cannot be combined with selfSigned, which is mutual by itself
-                      rule: '!has(self.selfSigned) || !has(self.operatorClientSecretRef)'
+                      rule: "!has(self.selfSigned) || !has(self.operatorClientSecretRef)"
                   peer:
                     description: TLS on the peer port. Always mTLS. Absent means selfSigned if the cluster was created with tls.client, and else plaintext.
                     properties:
@@ -1954,7 +1954,7 @@ spec:
                                 type: string
                               kind:
                                 default: Issuer
-                                description: 'Issuer (in the cluster''s namespace) or ClusterIssuer. With group: a kind of that group.'
+                                description: "Issuer (in the cluster's namespace) or ClusterIssuer. With group: a kind of that group."
                                 type: string
                               name:
                                 description: Name of the issuer.
@@ -1978,7 +1978,7 @@ spec:
                         description: Secret with tls.crt, tls.key and ca.crt. The certificate needs both serverAuth and clientAuth.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -1988,7 +1988,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: tls.peer needs exactly one of secretRef, certManager, selfSigned and plaintext
-                      rule: '[has(self.secretRef), has(self.certManager), has(self.selfSigned), has(self.plaintext)].filter(set, set).size() == 1'
+                      rule: "[has(self.secretRef), has(self.certManager), has(self.selfSigned), has(self.plaintext)].filter(set, set).size() == 1"
                 type: object
               tolerations:
                 description: Tolerations of the members' Pods.
@@ -2129,7 +2129,7 @@ spec:
                                   etcd-operator-backup.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
@@ -2137,7 +2137,7 @@ spec:
                                 description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                                 type: string
                               key:
-                                description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                                description: "For a destination: the folder. For a restore: the exact name of the blob."
                                 type: string
                             required:
                             - account
@@ -2172,7 +2172,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                     x-kubernetes-validations:
-                                    - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                    - message: "write the name of an object: lower-case letters, digits, - and ."
                                       rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                                 required:
                                 - name
@@ -2192,12 +2192,12 @@ spec:
                                   ServiceAccount etcd-operator-backup.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
                               key:
-                                description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                                description: "For a destination: the folder. For a restore: the exact name of the object."
                                 type: string
                             required:
                             - bucket
@@ -2210,7 +2210,7 @@ spec:
                                 minLength: 1
                                 type: string
                               subPath:
-                                description: 'For a destination: the directory. For a restore: the exact file.'
+                                description: "For a destination: the directory. For a restore: the exact file."
                                 type: string
                             required:
                             - claimName
@@ -2228,7 +2228,7 @@ spec:
                                   etcd-operator-backup is used.
                                 properties:
                                   name:
-                                    default: ''
+                                    default: ""
                                     type: string
                                 type: object
                                 x-kubernetes-map-type: atomic
@@ -2242,7 +2242,7 @@ spec:
                                   used for an IP address, a Service, and a bucket name that is not valid in a host name.
                                 type: boolean
                               key:
-                                description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                                description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                                 type: string
                               region:
                                 description: Region, where the object store has regions.
@@ -2255,13 +2255,13 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                          rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                          rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
                     required:
                     - destination
                     type: object
                   type:
                     default: RollingUpdate
-                    description: 'RollingUpdate: the operator restarts members, one at a time. OnDelete: a member is updated when you delete its Pod.'
+                    description: "RollingUpdate: the operator restarts members, one at a time. OnDelete: a member is updated when you delete its Pod."
                     enum:
                     - RollingUpdate
                     - OnDelete
@@ -2278,44 +2278,44 @@ spec:
             - version
             type: object
             x-kubernetes-validations:
-            - message: 'replicas 0 cannot be combined with storage.medium Memory: pausing would throw the data away. Keep replicas at 1 or more. Deleting the cluster destroys the data too'
-              rule: '!(has(self.replicas) && self.replicas == 0 && has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
-            - message: 'storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs'
-              rule: '!(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity(''0'')))'
+            - message: "replicas 0 cannot be combined with storage.medium Memory: pausing would throw the data away. Keep replicas at 1 or more. Deleting the cluster destroys the data too"
+              rule: "!(has(self.replicas) && self.replicas == 0 && has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory')"
+            - message: "storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs"
+              rule: "!(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity('0')))"
             - message: auth cannot be turned off. Copy the keys to a new cluster with etcdctl make-mirror
-              rule: '!(has(oldSelf.auth) && has(oldSelf.auth.enabled) && oldSelf.auth.enabled) || (has(self.auth) && has(self.auth.enabled) && self.auth.enabled)'
+              rule: "!(has(oldSelf.auth) && has(oldSelf.auth.enabled) && oldSelf.auth.enabled) || (has(self.auth) && has(self.auth.enabled) && self.auth.enabled)"
             - message: one edit cannot turn auth on and mTLS off, because etcd would let every client in meanwhile. Turn auth on, and wait for status.authEnabled
               rule: (has(oldSelf.auth) && has(oldSelf.auth.enabled) && oldSelf.auth.enabled) || !(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || !(has(oldSelf.tls) && has(oldSelf.tls.client) && (has(oldSelf.tls.client.selfSigned) || has(oldSelf.tls.client.operatorClientSecretRef) || (has(oldSelf.tls.client.certManager) && has(oldSelf.tls.client.certManager.operatorClientIssuerRef)))) || (has(self.tls) && has(self.tls.client) && (has(self.tls.client.selfSigned) || has(self.tls.client.operatorClientSecretRef) || (has(self.tls.client.certManager) && has(self.tls.client.certManager.operatorClientIssuerRef))))
             - message: auth.users and auth.roles need auth.enabled. Set it to false to give clients their passwords first
-              rule: '!has(self.auth) || has(self.auth.enabled) || !(has(self.auth.users) || has(self.auth.roles))'
+              rule: "!has(self.auth) || has(self.auth.enabled) || !(has(self.auth.users) || has(self.auth.roles))"
             - message: auth.enabled needs tls.client, or auth.allowPlaintext to send passwords unencrypted
-              rule: '!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || (has(self.tls) && has(self.tls.client)) || (has(self.auth.allowPlaintext) && self.auth.allowPlaintext)'
+              rule: "!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || (has(self.tls) && has(self.tls.client)) || (has(self.auth.allowPlaintext) && self.auth.allowPlaintext)"
             - message: clientService.dnsNames and ipAddresses need selfSigned or certManager in tls.client. With your own Secret, put the names into its certificate
-              rule: '!has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || (has(self.tls) && has(self.tls.client) && !has(self.tls.client.serverSecretRef))'
+              rule: "!has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || (has(self.tls) && has(self.tls.client) && !has(self.tls.client.serverSecretRef))"
             - message: clientService.loadBalancerClass and loadBalancerSourceRanges need the type LoadBalancer
-              rule: '!has(self.clientService) || (has(self.clientService.type) && self.clientService.type == ''LoadBalancer'') || !(has(self.clientService.loadBalancerClass) || (has(self.clientService.loadBalancerSourceRanges) && size(self.clientService.loadBalancerSourceRanges) > 0))'
+              rule: "!has(self.clientService) || (has(self.clientService.type) && self.clientService.type == 'LoadBalancer') || !(has(self.clientService.loadBalancerClass) || (has(self.clientService.loadBalancerSourceRanges) && size(self.clientService.loadBalancerSourceRanges) > 0))"
             - message: two clientService.ipFamilies need the ipFamilyPolicy PreferDualStack or RequireDualStack
-              rule: '!has(self.clientService) || !has(self.clientService.ipFamilies) || size(self.clientService.ipFamilies) < 2 || (has(self.clientService.ipFamilyPolicy) && self.clientService.ipFamilyPolicy != ''SingleStack'')'
+              rule: "!has(self.clientService) || !has(self.clientService.ipFamilies) || size(self.clientService.ipFamilies) < 2 || (has(self.clientService.ipFamilyPolicy) && self.clientService.ipFamilyPolicy != 'SingleStack')"
             - message: clients needs an issuer of this namespace in operatorClientIssuerRef. A ClusterIssuer would sign the names of other clusters' users
-              rule: '!has(self.tls) || !has(self.tls.client) || !has(self.tls.client.certManager) || !has(self.clients) || size(self.clients) == 0 || !has(self.tls.client.certManager.operatorClientIssuerRef) || !self.tls.client.certManager.operatorClientIssuerRef.kind.contains(''Cluster'')'
+              rule: "!has(self.tls) || !has(self.tls.client) || !has(self.tls.client.certManager) || !has(self.clients) || size(self.clients) == 0 || !has(self.tls.client.certManager.operatorClientIssuerRef) || !self.tls.client.certManager.operatorClientIssuerRef.kind.contains('Cluster')"
             - message: clientService cannot ask a ClusterIssuer for names, which may be those of other servers. Add them to the Certificate <cluster>-server
-              rule: '!has(self.tls) || !has(self.tls.client) || !has(self.tls.client.certManager) || !has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || !self.tls.client.certManager.serverIssuerRef.kind.contains(''Cluster'')'
+              rule: "!has(self.tls) || !has(self.tls.client) || !has(self.tls.client.certManager) || !has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || !self.tls.client.certManager.serverIssuerRef.kind.contains('Cluster')"
             - message: options.jwt cannot be added, removed or given another key, because members would refuse each other's tokens. Restore a snapshot into a new cluster
               rule: (has(self.options) && has(self.options.jwt)) == (has(oldSelf.options) && has(oldSelf.options.jwt)) && (!has(self.options) || !has(self.options.jwt) || (self.options.jwt.secretRef == oldSelf.options.jwt.secretRef && self.options.jwt.signMethod == oldSelf.options.jwt.signMethod))
             - message: a client with httpGateway logs in by password. Give it an entry with a passwordSecretRef in auth.users
-              rule: '!has(self.clients) || !(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || self.clients.all(c, !has(c.httpGateway) || !c.httpGateway || (has(self.auth.users) && self.auth.users.exists(u, u.name == c.name && has(u.passwordSecretRef))))'
+              rule: "!has(self.clients) || !(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || self.clients.all(c, !has(c.httpGateway) || !c.httpGateway || (has(self.auth.users) && self.auth.users.exists(u, u.name == c.name && has(u.passwordSecretRef))))"
             - message: with selfSigned, options.cipherSuites needs TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, because the server's key is ECDSA
-              rule: '!has(self.options) || !has(self.options.cipherSuites) || size(self.options.cipherSuites) == 0 || !has(self.tls) || !has(self.tls.client) || !has(self.tls.client.selfSigned) || ''TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256'' in self.options.cipherSuites'
+              rule: "!has(self.options) || !has(self.options.cipherSuites) || size(self.options.cipherSuites) == 0 || !has(self.tls) || !has(self.tls.client) || !has(self.tls.client.selfSigned) || 'TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256' in self.options.cipherSuites"
             - message: the signMethod EdDSA needs etcd 3.6 or newer
-              rule: '!has(self.options) || !has(self.options.jwt) || self.options.jwt.signMethod != ''EdDSA'' || !(self.version.startsWith(''3.5.'') || self.version.startsWith(''v3.5.''))'
-            - message: 'bootstrap cannot be added to or removed from an existing cluster: it is read once, when the cluster begins'
+              rule: "!has(self.options) || !has(self.options.jwt) || self.options.jwt.signMethod != 'EdDSA' || !(self.version.startsWith('3.5.') || self.version.startsWith('v3.5.'))"
+            - message: "bootstrap cannot be added to or removed from an existing cluster: it is read once, when the cluster begins"
               rule: has(self.bootstrap) == has(oldSelf.bootstrap)
-            - message: 'bootstrap cannot be changed on an existing cluster: it is read once, when the cluster begins'
-              rule: '!has(self.bootstrap) || !has(oldSelf.bootstrap) || self.bootstrap == oldSelf.bootstrap'
-            - message: 'restoreInPlace cannot be combined with storage.medium Memory: stopping the members would lose their data. Restore into a new cluster on volumes'
-              rule: '!has(self.restoreInPlace) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
-            - message: 'bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume'
-              rule: '!(has(self.bootstrap) && has(self.bootstrap.restore)) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
+            - message: "bootstrap cannot be changed on an existing cluster: it is read once, when the cluster begins"
+              rule: "!has(self.bootstrap) || !has(oldSelf.bootstrap) || self.bootstrap == oldSelf.bootstrap"
+            - message: "restoreInPlace cannot be combined with storage.medium Memory: stopping the members would lose their data. Restore into a new cluster on volumes"
+              rule: "!has(self.restoreInPlace) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory')"
+            - message: "bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume"
+              rule: "!(has(self.bootstrap) && has(self.bootstrap.restore)) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory')"
           status:
             default:
               observedGeneration: -1
@@ -2425,7 +2425,7 @@ spec:
                 description: etcd's cluster ID, 16 hex digits. Set once the cluster has formed. Only a restore in place changes it.
                 type: string
               clusterToken:
-                description: '`--initial-cluster-token` of every member.'
+                description: "`--initial-cluster-token` of every member."
                 type: string
               conditions:
                 description: Available, Progressing, Degraded, Ready, Reconciling and Stalled; SpecWarnings, BackupsFailing, DisruptionsAllowed, UsersReady and ClientsReady where they apply.
@@ -2452,8 +2452,8 @@ spec:
                       type: string
                     status:
                       enum:
-                      - 'True'
-                      - 'False'
+                      - "True"
+                      - "False"
                       - Unknown
                       type: string
                     type:
@@ -3038,7 +3038,7 @@ spec:
                         - map
                         type: string
                       cipherSuites:
-                        description: '`--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go''s names. Absent means Go''s defaults.'
+                        description: "`--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go's names. Absent means Go's defaults."
                         items:
                           enum:
                           - TLS_AES_128_GCM_SHA256
@@ -3118,7 +3118,7 @@ spec:
                         - signMethod
                         type: object
                       logLevel:
-                        description: '`--log-level`. Absent means etcd''s info.'
+                        description: "`--log-level`. Absent means etcd's info."
                         enum:
                         - debug
                         - info
@@ -3136,13 +3136,13 @@ spec:
                         minimum: 16384.0
                         type: integer
                       maxSnapshots:
-                        description: '`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd''s 5.'
+                        description: "`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd's 5."
                         format: int32
                         maximum: 2147483647.0
                         minimum: 0.0
                         type: integer
                       maxTxnOps:
-                        description: '`--max-txn-ops`: operations in one transaction. Absent means etcd''s 128.'
+                        description: "`--max-txn-ops`: operations in one transaction. Absent means etcd's 128."
                         format: int32
                         maximum: 2147483647.0
                         minimum: 1.0
@@ -3156,7 +3156,7 @@ spec:
                         minimum: 0.0
                         type: integer
                       metrics:
-                        description: '`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd''s basic.'
+                        description: "`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd's basic."
                         enum:
                         - basic
                         - extensive
@@ -3176,7 +3176,7 @@ spec:
                         minimum: 1.0
                         type: integer
                       tlsMinVersion:
-                        description: '`--tls-min-version`, for clients and peers. Absent means etcd''s TLS1.2.'
+                        description: "`--tls-min-version`, for clients and peers. Absent means etcd's TLS1.2."
                         enum:
                         - TLS1.2
                         - TLS1.3
@@ -3320,9 +3320,9 @@ spec:
                     description: Storage for each member's data directory.
                     properties:
                       medium:
-                        description: '"" is a PersistentVolumeClaim, "Memory" a tmpfs that is lost together with its Pod.'
+                        description: "\"\" is a PersistentVolumeClaim, \"Memory\" a tmpfs that is lost together with its Pod."
                         enum:
-                        - ''
+                        - ""
                         - Memory
                         type: string
                       size:
@@ -3369,7 +3369,7 @@ spec:
                         - ByAddress
                         type: string
                       peerAutoTLS:
-                        description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
+                        description: "`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters."
                         type: boolean
                       peerSecretRef:
                         description: Secret of the peer certificate. Absent means a plain peer port, unless peerAutoTLS is set.
@@ -3587,7 +3587,7 @@ spec:
                       description: The member on which the certificate failed.
                       type: string
                     port:
-                      description: '`client` or `peer`.'
+                      description: "`client` or `peer`."
                       type: string
                     refusedByPeers:
                       description: Whether that member could not connect to its peers. Otherwise it did not serve.
@@ -3685,6 +3685,11 @@ spec:
                 - id
                 - seenAt
                 type: object
+              revokedPods:
+                description: UIDs of the Pods that must restart, because they may serve a watch whose permission was taken away.
+                items:
+                  type: string
+                type: array
               runningVersion:
                 description: The etcd versions that the voters run, separated by commas.
                 type: string
@@ -3717,7 +3722,7 @@ spec:
                         - ByAddress
                         type: string
                       peerAutoTLS:
-                        description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
+                        description: "`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters."
                         type: boolean
                       peerSecretRef:
                         description: Secret of the peer certificate. Absent means a plain peer port, unless peerAutoTLS is set.
@@ -3775,7 +3780,7 @@ spec:
                       type: object
                     type: array
                   ports:
-                    description: '`client`, `peer` or both.'
+                    description: "`client`, `peer` or both."
                     items:
                       type: string
                     type: array
@@ -3843,33 +3848,33 @@ spec:
         - message: metadata.name may have at most 56 characters, because the Service <name>-client may have 63
           rule: size(self.metadata.name) <= 56
         - message: metadata.name must not contain a dot, because Services and Pod host names carry it
-          rule: '!self.metadata.name.contains(''.'')'
+          rule: "!self.metadata.name.contains('.')"
         - message: auth cannot be changed to another rootCredentialsSecretRef, unless the name is invalid or the status says AuthCredentialsUnusable. Change the password in the Secret instead
-          rule: '!has(self.spec.auth) || !has(oldSelf.spec.auth) || !has(self.spec.auth.rootCredentialsSecretRef) || !has(oldSelf.spec.auth.rootCredentialsSecretRef) || self.spec.auth.rootCredentialsSecretRef == oldSelf.spec.auth.rootCredentialsSecretRef || size(oldSelf.spec.auth.rootCredentialsSecretRef.name) > 253 || !oldSelf.spec.auth.rootCredentialsSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'') || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == ''AuthCredentialsUnusable''))'
-        - message: 'tls.client.serverSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+          rule: "!has(self.spec.auth) || !has(oldSelf.spec.auth) || !has(self.spec.auth.rootCredentialsSecretRef) || !has(oldSelf.spec.auth.rootCredentialsSecretRef) || self.spec.auth.rootCredentialsSecretRef == oldSelf.spec.auth.rootCredentialsSecretRef || size(oldSelf.spec.auth.rootCredentialsSecretRef.name) > 253 || !oldSelf.spec.auth.rootCredentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$') || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'AuthCredentialsUnusable'))"
+        - message: "tls.client.serverSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.tls) && has(self.spec.tls.client) && has(self.spec.tls.client.serverSecretRef) && has(self.spec.tls.client.serverSecretRef.name)) || (size(self.spec.tls.client.serverSecretRef.name) <= 253 && self.spec.tls.client.serverSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'tls.client.serverSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.tls) && has(self.spec.tls.client) && has(self.spec.tls.client.serverSecretRef) && has(self.spec.tls.client.serverSecretRef.name)) || (size(self.spec.tls.client.serverSecretRef.name) <= 253 && self.spec.tls.client.serverSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.tls) && has(oldSelf.spec.tls.client) && has(oldSelf.spec.tls.client.serverSecretRef) && has(oldSelf.spec.tls.client.serverSecretRef.name) && self.spec.tls.client.serverSecretRef.name == oldSelf.spec.tls.client.serverSecretRef.name)'
-        - message: 'tls.client.operatorClientSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "tls.client.serverSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.tls) && has(self.spec.tls.client) && has(self.spec.tls.client.serverSecretRef) && has(self.spec.tls.client.serverSecretRef.name)) || (size(self.spec.tls.client.serverSecretRef.name) <= 253 && self.spec.tls.client.serverSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.tls) && has(oldSelf.spec.tls.client) && has(oldSelf.spec.tls.client.serverSecretRef) && has(oldSelf.spec.tls.client.serverSecretRef.name) && self.spec.tls.client.serverSecretRef.name == oldSelf.spec.tls.client.serverSecretRef.name)"
+        - message: "tls.client.operatorClientSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.tls) && has(self.spec.tls.client) && has(self.spec.tls.client.operatorClientSecretRef) && has(self.spec.tls.client.operatorClientSecretRef.name) && self.spec.tls.client.operatorClientSecretRef.name != '') || (size(self.spec.tls.client.operatorClientSecretRef.name) <= 253 && self.spec.tls.client.operatorClientSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'tls.client.operatorClientSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.tls) && has(self.spec.tls.client) && has(self.spec.tls.client.operatorClientSecretRef) && has(self.spec.tls.client.operatorClientSecretRef.name) && self.spec.tls.client.operatorClientSecretRef.name != '''') || (size(self.spec.tls.client.operatorClientSecretRef.name) <= 253 && self.spec.tls.client.operatorClientSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.tls) && has(oldSelf.spec.tls.client) && has(oldSelf.spec.tls.client.operatorClientSecretRef) && has(oldSelf.spec.tls.client.operatorClientSecretRef.name) && self.spec.tls.client.operatorClientSecretRef.name == oldSelf.spec.tls.client.operatorClientSecretRef.name)'
-        - message: 'tls.peer.secretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "tls.client.operatorClientSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.tls) && has(self.spec.tls.client) && has(self.spec.tls.client.operatorClientSecretRef) && has(self.spec.tls.client.operatorClientSecretRef.name) && self.spec.tls.client.operatorClientSecretRef.name != '') || (size(self.spec.tls.client.operatorClientSecretRef.name) <= 253 && self.spec.tls.client.operatorClientSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.tls) && has(oldSelf.spec.tls.client) && has(oldSelf.spec.tls.client.operatorClientSecretRef) && has(oldSelf.spec.tls.client.operatorClientSecretRef.name) && self.spec.tls.client.operatorClientSecretRef.name == oldSelf.spec.tls.client.operatorClientSecretRef.name)"
+        - message: "tls.peer.secretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.tls) && has(self.spec.tls.peer) && has(self.spec.tls.peer.secretRef) && has(self.spec.tls.peer.secretRef.name)) || (size(self.spec.tls.peer.secretRef.name) <= 253 && self.spec.tls.peer.secretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'tls.peer.secretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.tls) && has(self.spec.tls.peer) && has(self.spec.tls.peer.secretRef) && has(self.spec.tls.peer.secretRef.name)) || (size(self.spec.tls.peer.secretRef.name) <= 253 && self.spec.tls.peer.secretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.tls) && has(oldSelf.spec.tls.peer) && has(oldSelf.spec.tls.peer.secretRef) && has(oldSelf.spec.tls.peer.secretRef.name) && self.spec.tls.peer.secretRef.name == oldSelf.spec.tls.peer.secretRef.name)'
-        - message: 'auth.rootCredentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "tls.peer.secretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.tls) && has(self.spec.tls.peer) && has(self.spec.tls.peer.secretRef) && has(self.spec.tls.peer.secretRef.name)) || (size(self.spec.tls.peer.secretRef.name) <= 253 && self.spec.tls.peer.secretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.tls) && has(oldSelf.spec.tls.peer) && has(oldSelf.spec.tls.peer.secretRef) && has(oldSelf.spec.tls.peer.secretRef.name) && self.spec.tls.peer.secretRef.name == oldSelf.spec.tls.peer.secretRef.name)"
+        - message: "auth.rootCredentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.auth) && has(self.spec.auth.rootCredentialsSecretRef) && has(self.spec.auth.rootCredentialsSecretRef.name) && has(self.spec.auth.enabled) && self.spec.auth.enabled) || (size(self.spec.auth.rootCredentialsSecretRef.name) <= 253 && self.spec.auth.rootCredentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'auth.rootCredentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.auth) && has(self.spec.auth.rootCredentialsSecretRef) && has(self.spec.auth.rootCredentialsSecretRef.name) && has(self.spec.auth.enabled) && self.spec.auth.enabled) || (size(self.spec.auth.rootCredentialsSecretRef.name) <= 253 && self.spec.auth.rootCredentialsSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.auth) && has(oldSelf.spec.auth.rootCredentialsSecretRef) && has(oldSelf.spec.auth.rootCredentialsSecretRef.name) && self.spec.auth.rootCredentialsSecretRef.name == oldSelf.spec.auth.rootCredentialsSecretRef.name)'
-        - message: 'bootstrap.restore.source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "auth.rootCredentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.auth) && has(self.spec.auth.rootCredentialsSecretRef) && has(self.spec.auth.rootCredentialsSecretRef.name) && has(self.spec.auth.enabled) && self.spec.auth.enabled) || (size(self.spec.auth.rootCredentialsSecretRef.name) <= 253 && self.spec.auth.rootCredentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.auth) && has(oldSelf.spec.auth.rootCredentialsSecretRef) && has(oldSelf.spec.auth.rootCredentialsSecretRef.name) && self.spec.auth.rootCredentialsSecretRef.name == oldSelf.spec.auth.rootCredentialsSecretRef.name)"
+        - message: "bootstrap.restore.source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.bootstrap) && has(self.spec.bootstrap.restore) && has(self.spec.bootstrap.restore.source) && has(self.spec.bootstrap.restore.source.s3) && has(self.spec.bootstrap.restore.source.s3.credentialsSecretRef) && has(self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name != '') || (size(self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) <= 253 && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'bootstrap.restore.source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.bootstrap) && has(self.spec.bootstrap.restore) && has(self.spec.bootstrap.restore.source) && has(self.spec.bootstrap.restore.source.s3) && has(self.spec.bootstrap.restore.source.s3.credentialsSecretRef) && has(self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name != '''') || (size(self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) <= 253 && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.restore) && has(oldSelf.spec.bootstrap.restore.source) && has(oldSelf.spec.bootstrap.restore.source.s3) && has(oldSelf.spec.bootstrap.restore.source.s3.credentialsSecretRef) && has(oldSelf.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name == oldSelf.spec.bootstrap.restore.source.s3.credentialsSecretRef.name)'
-        - message: 'bootstrap.restore.source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "bootstrap.restore.source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.bootstrap) && has(self.spec.bootstrap.restore) && has(self.spec.bootstrap.restore.source) && has(self.spec.bootstrap.restore.source.s3) && has(self.spec.bootstrap.restore.source.s3.credentialsSecretRef) && has(self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name != '') || (size(self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) <= 253 && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.restore) && has(oldSelf.spec.bootstrap.restore.source) && has(oldSelf.spec.bootstrap.restore.source.s3) && has(oldSelf.spec.bootstrap.restore.source.s3.credentialsSecretRef) && has(oldSelf.spec.bootstrap.restore.source.s3.credentialsSecretRef.name) && self.spec.bootstrap.restore.source.s3.credentialsSecretRef.name == oldSelf.spec.bootstrap.restore.source.s3.credentialsSecretRef.name)"
+        - message: "bootstrap.restore.source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.bootstrap) && has(self.spec.bootstrap.restore) && has(self.spec.bootstrap.restore.source) && has(self.spec.bootstrap.restore.source.pvc) && has(self.spec.bootstrap.restore.source.pvc.claimName)) || (size(self.spec.bootstrap.restore.source.pvc.claimName) <= 253 && self.spec.bootstrap.restore.source.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'bootstrap.restore.source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.bootstrap) && has(self.spec.bootstrap.restore) && has(self.spec.bootstrap.restore.source) && has(self.spec.bootstrap.restore.source.pvc) && has(self.spec.bootstrap.restore.source.pvc.claimName)) || (size(self.spec.bootstrap.restore.source.pvc.claimName) <= 253 && self.spec.bootstrap.restore.source.pvc.claimName.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.restore) && has(oldSelf.spec.bootstrap.restore.source) && has(oldSelf.spec.bootstrap.restore.source.pvc) && has(oldSelf.spec.bootstrap.restore.source.pvc.claimName) && self.spec.bootstrap.restore.source.pvc.claimName == oldSelf.spec.bootstrap.restore.source.pvc.claimName)'
+        - message: "bootstrap.restore.source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.bootstrap) && has(self.spec.bootstrap.restore) && has(self.spec.bootstrap.restore.source) && has(self.spec.bootstrap.restore.source.pvc) && has(self.spec.bootstrap.restore.source.pvc.claimName)) || (size(self.spec.bootstrap.restore.source.pvc.claimName) <= 253 && self.spec.bootstrap.restore.source.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.restore) && has(oldSelf.spec.bootstrap.restore.source) && has(oldSelf.spec.bootstrap.restore.source.pvc) && has(oldSelf.spec.bootstrap.restore.source.pvc.claimName) && self.spec.bootstrap.restore.source.pvc.claimName == oldSelf.spec.bootstrap.restore.source.pvc.claimName)"
     served: true
     storage: true
     subresources:

@@ -44,7 +44,7 @@ spec:
     name: v1alpha2
     schema:
       openAPIV3Schema:
-        description: 'One member of an etcd cluster. Made by the operator; deleting one means: replace this member, and delete its volume.'
+        description: "One member of an etcd cluster. Made by the operator; deleting one means: replace this member, and delete its volume."
         properties:
           spec:
             description: Desired state of the member. The cluster's settings are copied here when the member is created.
@@ -459,24 +459,24 @@ spec:
                     type: object
                 type: object
               bootstrap:
-                description: 'Whether this member is the seed: the first member, which forms the cluster.'
+                description: "Whether this member is the seed: the first member, which forms the cluster."
                 type: boolean
               clusterName:
                 description: The EtcdCluster that this member belongs to.
                 minLength: 1
                 type: string
               clusterToken:
-                description: '`--initial-cluster-token`, copied from the cluster.'
+                description: "`--initial-cluster-token`, copied from the cluster."
                 type: string
               dormant:
-                description: 'Whether the member is paused: it has no Pod and keeps its volume.'
+                description: "Whether the member is paused: it has no Pod and keeps its volume."
                 type: boolean
               imagePullSecrets:
                 description: Pull secrets for the etcd image.
                 items:
                   properties:
                     name:
-                      default: ''
+                      default: ""
                       type: string
                   type: object
                   x-kubernetes-map-type: atomic
@@ -533,7 +533,7 @@ spec:
                     - map
                     type: string
                   cipherSuites:
-                    description: '`--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go''s names. Absent means Go''s defaults.'
+                    description: "`--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go's names. Absent means Go's defaults."
                     items:
                       enum:
                       - TLS_AES_128_GCM_SHA256
@@ -596,7 +596,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                             x-kubernetes-validations:
-                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                            - message: "write the name of an object: lower-case letters, digits, - and ."
                               rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
@@ -619,7 +619,7 @@ spec:
                     - signMethod
                     type: object
                   logLevel:
-                    description: '`--log-level`. Absent means etcd''s info.'
+                    description: "`--log-level`. Absent means etcd's info."
                     enum:
                     - debug
                     - info
@@ -637,13 +637,13 @@ spec:
                     minimum: 16384.0
                     type: integer
                   maxSnapshots:
-                    description: '`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd''s 5.'
+                    description: "`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd's 5."
                     format: int32
                     maximum: 2147483647.0
                     minimum: 0.0
                     type: integer
                   maxTxnOps:
-                    description: '`--max-txn-ops`: operations in one transaction. Absent means etcd''s 128.'
+                    description: "`--max-txn-ops`: operations in one transaction. Absent means etcd's 128."
                     format: int32
                     maximum: 2147483647.0
                     minimum: 1.0
@@ -657,7 +657,7 @@ spec:
                     minimum: 0.0
                     type: integer
                   metrics:
-                    description: '`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd''s basic.'
+                    description: "`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd's basic."
                     enum:
                     - basic
                     - extensive
@@ -677,7 +677,7 @@ spec:
                     minimum: 1.0
                     type: integer
                   tlsMinVersion:
-                    description: '`--tls-min-version`, for clients and peers. Absent means etcd''s TLS1.2.'
+                    description: "`--tls-min-version`, for clients and peers. Absent means etcd's TLS1.2."
                     enum:
                     - TLS1.2
                     - TLS1.3
@@ -700,11 +700,11 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
-                  rule: '(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)'
+                  rule: "(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)"
                 - message: cipherSuites cannot be combined with tlsMinVersion TLS1.3, whose suites are fixed. etcd would not start
-                  rule: '!has(self.cipherSuites) || size(self.cipherSuites) == 0 || !has(self.tlsMinVersion) || self.tlsMinVersion != ''TLS1.3'''
+                  rule: "!has(self.cipherSuites) || size(self.cipherSuites) == 0 || !has(self.tlsMinVersion) || self.tlsMinVersion != 'TLS1.3'"
                 - message: cipherSuites needs TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256. HTTP/2 requires one, and etcd serves no client without it
-                  rule: '!has(self.cipherSuites) || size(self.cipherSuites) == 0 || ''TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256'' in self.cipherSuites || ''TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256'' in self.cipherSuites'
+                  rule: "!has(self.cipherSuites) || size(self.cipherSuites) == 0 || 'TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256' in self.cipherSuites || 'TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256' in self.cipherSuites"
               podSecurityContext:
                 description: Security context of the Pod. Absent means user, group and fsGroup 65532.
                 properties:
@@ -790,7 +790,7 @@ spec:
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
                 x-kubernetes-validations:
-                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                - message: "write the name of an object: lower-case letters, digits, - and ."
                   rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
               replicas:
                 default: 1
@@ -826,7 +826,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: write a quantity without B and without a space, such as 512Mi or 4Gi
-                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
+                      rule: "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self) || isQuantity(string(self[k])))"
                   requests:
                     additionalProperties:
                       anyOf:
@@ -837,7 +837,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: write a quantity without B and without a space, such as 512Mi or 4Gi
-                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
+                      rule: "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self) || isQuantity(string(self[k])))"
                 type: object
               restore:
                 description: The snapshot that is restored into the seed. Only set on a seed.
@@ -852,8 +852,8 @@ spec:
                         type: boolean
                       allowPlaintext:
                         description: |-
-                          Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
-                          although this cluster has neither mTLS nor auth.
+                          Accept the backup of a cluster with client TLS although this cluster has none, the backup of a cluster with mTLS
+                          although this cluster has neither mTLS nor auth, or keys that were written under auth although this cluster has none.
                         type: boolean
                       azure:
                         description: Azure Blob Storage.
@@ -872,7 +872,7 @@ spec:
                               etcd-operator-backup.
                             properties:
                               name:
-                                default: ''
+                                default: ""
                                 type: string
                             type: object
                             x-kubernetes-map-type: atomic
@@ -880,7 +880,7 @@ spec:
                             description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                             type: string
                           key:
-                            description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                            description: "For a destination: the folder. For a restore: the exact name of the blob."
                             type: string
                         required:
                         - account
@@ -915,7 +915,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                                 x-kubernetes-validations:
-                                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                - message: "write the name of an object: lower-case letters, digits, - and ."
                                   rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                             required:
                             - name
@@ -935,12 +935,12 @@ spec:
                               ServiceAccount etcd-operator-backup.
                             properties:
                               name:
-                                default: ''
+                                default: ""
                                 type: string
                             type: object
                             x-kubernetes-map-type: atomic
                           key:
-                            description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                            description: "For a destination: the folder. For a restore: the exact name of the object."
                             type: string
                         required:
                         - bucket
@@ -953,7 +953,7 @@ spec:
                             minLength: 1
                             type: string
                           subPath:
-                            description: 'For a destination: the directory. For a restore: the exact file.'
+                            description: "For a destination: the directory. For a restore: the exact file."
                             type: string
                         required:
                         - claimName
@@ -971,7 +971,7 @@ spec:
                               etcd-operator-backup is used.
                             properties:
                               name:
-                                default: ''
+                                default: ""
                                 type: string
                             type: object
                             x-kubernetes-map-type: atomic
@@ -985,7 +985,7 @@ spec:
                               used for an IP address, a Service, and a bucket name that is not valid in a host name.
                             type: boolean
                           key:
-                            description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                            description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                             type: string
                           region:
                             description: Region, where the object store has regions.
@@ -999,7 +999,7 @@ spec:
                         description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
                         properties:
                           allowEmpty:
-                            description: 'With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.'
+                            description: "With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty."
                             type: boolean
                           cluster:
                             description: The EtcdCluster that was backed up, as name, namespace/name or cluster ID. Needed if the folder has backups of several.
@@ -1020,14 +1020,14 @@ spec:
                             type: string
                         type: object
                         x-kubernetes-validations:
-                        - message: 'a target needs exactly one of latest: true, time and revision'
-                          rule: '(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1'
-                        - message: 'target.allowEmpty needs latest: true'
-                          rule: '!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)'
+                        - message: "a target needs exactly one of latest: true, time and revision"
+                          rule: "(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1"
+                        - message: "target.allowEmpty needs latest: true"
+                          rule: "!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)"
                     type: object
                     x-kubernetes-validations:
                     - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                      rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                      rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
                 required:
                 - source
                 type: object
@@ -1042,10 +1042,10 @@ spec:
                 description: Storage for the member's data directory.
                 properties:
                   medium:
-                    default: ''
-                    description: '"" is a PersistentVolumeClaim, "Memory" a tmpfs that is lost together with its Pod.'
+                    default: ""
+                    description: "\"\" is a PersistentVolumeClaim, \"Memory\" a tmpfs that is lost together with its Pod."
                     enum:
-                    - ''
+                    - ""
                     - Memory
                     type: string
                     x-kubernetes-validations:
@@ -1077,11 +1077,11 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storageClassName cannot be added to or removed from an EtcdMember: a volume cannot change its class. Edit the EtcdCluster'
+                - message: "storageClassName cannot be added to or removed from an EtcdMember: a volume cannot change its class. Edit the EtcdCluster"
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName)
-                - message: 'storageClassName cannot be changed on an EtcdMember: a volume cannot change its class. Edit the EtcdCluster'
-                  rule: '!has(self.storageClassName) || !has(oldSelf.storageClassName) || self.storageClassName == oldSelf.storageClassName'
-                - message: 'storage.size cannot shrink on an EtcdMember: volumes only grow. Edit the EtcdCluster'
+                - message: "storageClassName cannot be changed on an EtcdMember: a volume cannot change its class. Edit the EtcdCluster"
+                  rule: "!has(self.storageClassName) || !has(oldSelf.storageClassName) || self.storageClassName == oldSelf.storageClassName"
+                - message: "storage.size cannot shrink on an EtcdMember: volumes only grow. Edit the EtcdCluster"
                   rule: quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) >= 0
               tls:
                 description: TLS settings of the member's Pod.
@@ -1096,7 +1096,7 @@ spec:
                     description: Secret of the server certificate. Absent means a plain client port.
                     properties:
                       name:
-                        default: ''
+                        default: ""
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
@@ -1107,13 +1107,13 @@ spec:
                     - ByAddress
                     type: string
                   peerAutoTLS:
-                    description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
+                    description: "`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters."
                     type: boolean
                   peerSecretRef:
                     description: Secret of the peer certificate. Absent means a plain peer port, unless peerAutoTLS is set.
                     properties:
                       name:
-                        default: ''
+                        default: ""
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
@@ -1237,8 +1237,8 @@ spec:
                       type: string
                     status:
                       enum:
-                      - 'True'
-                      - 'False'
+                      - "True"
+                      - "False"
                       - Unknown
                       type: string
                     type:

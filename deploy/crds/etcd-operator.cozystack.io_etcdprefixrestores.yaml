@@ -41,7 +41,7 @@ spec:
                 description: The EtcdCluster, in the same namespace.
                 properties:
                   name:
-                    default: ''
+                    default: ""
                     type: string
                 type: object
                 x-kubernetes-map-type: atomic
@@ -58,7 +58,7 @@ spec:
               keepWritesAfter:
                 description: |-
                   A key that a client has written after this revision is left alone. Absent means the revision at which the restore begins.
-                  Once etcd has compacted this revision, a key that was deleted after it can return.
+                  Once etcd has compacted this revision, the restore needs the cluster's continuous backup as its source.
                 format: int64
                 minimum: 1.0
                 type: integer
@@ -82,8 +82,8 @@ spec:
                     type: boolean
                   allowPlaintext:
                     description: |-
-                      Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
-                      although this cluster has neither mTLS nor auth.
+                      Accept the backup of a cluster with client TLS although this cluster has none, the backup of a cluster with mTLS
+                      although this cluster has neither mTLS nor auth, or keys that were written under auth although this cluster has none.
                     type: boolean
                   azure:
                     description: Azure Blob Storage.
@@ -102,7 +102,7 @@ spec:
                           etcd-operator-backup.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -110,7 +110,7 @@ spec:
                         description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                         type: string
                       key:
-                        description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                        description: "For a destination: the folder. For a restore: the exact name of the blob."
                         type: string
                     required:
                     - account
@@ -145,7 +145,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                             x-kubernetes-validations:
-                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                            - message: "write the name of an object: lower-case letters, digits, - and ."
                               rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
@@ -165,12 +165,12 @@ spec:
                           ServiceAccount etcd-operator-backup.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       key:
-                        description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                        description: "For a destination: the folder. For a restore: the exact name of the object."
                         type: string
                     required:
                     - bucket
@@ -183,7 +183,7 @@ spec:
                         minLength: 1
                         type: string
                       subPath:
-                        description: 'For a destination: the directory. For a restore: the exact file.'
+                        description: "For a destination: the directory. For a restore: the exact file."
                         type: string
                     required:
                     - claimName
@@ -201,7 +201,7 @@ spec:
                           etcd-operator-backup is used.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -215,7 +215,7 @@ spec:
                           used for an IP address, a Service, and a bucket name that is not valid in a host name.
                         type: boolean
                       key:
-                        description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                        description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                         type: string
                       region:
                         description: Region, where the object store has regions.
@@ -229,7 +229,7 @@ spec:
                     description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
                     properties:
                       allowEmpty:
-                        description: 'With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.'
+                        description: "With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty."
                         type: boolean
                       cluster:
                         description: The EtcdCluster that was backed up, as name, namespace/name or cluster ID. Needed if the folder has backups of several.
@@ -250,14 +250,14 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: 'a target needs exactly one of latest: true, time and revision'
-                      rule: '(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1'
-                    - message: 'target.allowEmpty needs latest: true'
-                      rule: '!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)'
+                    - message: "a target needs exactly one of latest: true, time and revision"
+                      rule: "(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1"
+                    - message: "target.allowEmpty needs latest: true"
+                      rule: "!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)"
                 type: object
                 x-kubernetes-validations:
                 - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                  rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                  rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
             required:
             - clusterRef
             - prefix
@@ -275,7 +275,7 @@ spec:
             - message: source.pvc.subPath must be the exact path of the file in the volume, or the source needs a target
               rule: has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)
             - message: an empty folder must not empty the prefix. Remove source.target.allowEmpty
-              rule: '!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty'
+              rule: "!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty"
           status:
             default:
               observedGeneration: -1
@@ -312,7 +312,7 @@ spec:
                         format: int64
                         type: integer
                       terminating:
-                        description: 'Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again.'
+                        description: "Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again."
                         format: int64
                         type: integer
                       unchanged:
@@ -353,7 +353,7 @@ spec:
                     format: date-time
                     type: string
                   revision:
-                    description: 'etcd''s revision: every write up to it is in the snapshot.'
+                    description: "etcd's revision: every write up to it is in the snapshot."
                     format: int64
                     type: integer
                   sizeBytes:
@@ -414,8 +414,8 @@ spec:
                       type: string
                     status:
                       enum:
-                      - 'True'
-                      - 'False'
+                      - "True"
+                      - "False"
                       - Unknown
                       type: string
                     type:
@@ -454,18 +454,18 @@ spec:
         - spec
         type: object
         x-kubernetes-validations:
-        - message: 'source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.source) && has(self.spec.source.s3) && has(self.spec.source.s3.credentialsSecretRef) && has(self.spec.source.s3.credentialsSecretRef.name) && self.spec.source.s3.credentialsSecretRef.name != '') || (size(self.spec.source.s3.credentialsSecretRef.name) <= 253 && self.spec.source.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.source) && has(self.spec.source.s3) && has(self.spec.source.s3.credentialsSecretRef) && has(self.spec.source.s3.credentialsSecretRef.name) && self.spec.source.s3.credentialsSecretRef.name != '''') || (size(self.spec.source.s3.credentialsSecretRef.name) <= 253 && self.spec.source.s3.credentialsSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.source) && has(oldSelf.spec.source.s3) && has(oldSelf.spec.source.s3.credentialsSecretRef) && has(oldSelf.spec.source.s3.credentialsSecretRef.name) && self.spec.source.s3.credentialsSecretRef.name == oldSelf.spec.source.s3.credentialsSecretRef.name)'
-        - message: 'source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "source.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.source) && has(self.spec.source.s3) && has(self.spec.source.s3.credentialsSecretRef) && has(self.spec.source.s3.credentialsSecretRef.name) && self.spec.source.s3.credentialsSecretRef.name != '') || (size(self.spec.source.s3.credentialsSecretRef.name) <= 253 && self.spec.source.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.source) && has(oldSelf.spec.source.s3) && has(oldSelf.spec.source.s3.credentialsSecretRef) && has(oldSelf.spec.source.s3.credentialsSecretRef.name) && self.spec.source.s3.credentialsSecretRef.name == oldSelf.spec.source.s3.credentialsSecretRef.name)"
+        - message: "source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.source) && has(self.spec.source.pvc) && has(self.spec.source.pvc.claimName)) || (size(self.spec.source.pvc.claimName) <= 253 && self.spec.source.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.source) && has(self.spec.source.pvc) && has(self.spec.source.pvc.claimName)) || (size(self.spec.source.pvc.claimName) <= 253 && self.spec.source.pvc.claimName.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.source) && has(oldSelf.spec.source.pvc) && has(oldSelf.spec.source.pvc.claimName) && self.spec.source.pvc.claimName == oldSelf.spec.source.pvc.claimName)'
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "source.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.source) && has(self.spec.source.pvc) && has(self.spec.source.pvc.claimName)) || (size(self.spec.source.pvc.claimName) <= 253 && self.spec.source.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.source) && has(oldSelf.spec.source.pvc) && has(oldSelf.spec.source.pvc.claimName) && self.spec.source.pvc.claimName == oldSelf.spec.source.pvc.claimName)"
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)'
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)"
     served: true
     storage: true
     subresources:

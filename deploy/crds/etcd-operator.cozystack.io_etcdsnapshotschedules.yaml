@@ -51,7 +51,7 @@ spec:
                 description: The EtcdCluster, in the same namespace.
                 properties:
                   name:
-                    default: ''
+                    default: ""
                     type: string
                 type: object
                 x-kubernetes-map-type: atomic
@@ -85,7 +85,7 @@ spec:
                           etcd-operator-backup.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -93,7 +93,7 @@ spec:
                         description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                         type: string
                       key:
-                        description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                        description: "For a destination: the folder. For a restore: the exact name of the blob."
                         type: string
                     required:
                     - account
@@ -128,7 +128,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                             x-kubernetes-validations:
-                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                            - message: "write the name of an object: lower-case letters, digits, - and ."
                               rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
@@ -148,12 +148,12 @@ spec:
                           ServiceAccount etcd-operator-backup.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       key:
-                        description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                        description: "For a destination: the folder. For a restore: the exact name of the object."
                         type: string
                     required:
                     - bucket
@@ -166,7 +166,7 @@ spec:
                         minLength: 1
                         type: string
                       subPath:
-                        description: 'For a destination: the directory. For a restore: the exact file.'
+                        description: "For a destination: the directory. For a restore: the exact file."
                         type: string
                     required:
                     - claimName
@@ -184,7 +184,7 @@ spec:
                           etcd-operator-backup is used.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -198,7 +198,7 @@ spec:
                           used for an IP address, a Service, and a bucket name that is not valid in a host name.
                         type: boolean
                       key:
-                        description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                        description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                         type: string
                       region:
                         description: Region, where the object store has regions.
@@ -211,7 +211,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                  rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                  rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
               retention:
                 description: How long snapshots are kept. Absent means for ever.
                 properties:
@@ -260,14 +260,14 @@ spec:
             x-kubernetes-validations:
             - message: clusterRef.name must name the EtcdCluster to save
               rule: has(self.clusterRef.name) && size(self.clusterRef.name) > 0
-            - message: 'clusterRef cannot be changed: the snapshots so far are of that cluster. Create another schedule'
+            - message: "clusterRef cannot be changed: the snapshots so far are of that cluster. Create another schedule"
               rule: self.clusterRef == oldSelf.clusterRef
             - message: continuous needs an object store as the destination, not a pvc
-              rule: '!has(self.continuous) || !has(self.destination.pvc)'
+              rule: "!has(self.continuous) || !has(self.destination.pvc)"
             - message: destination.encryption needs recipients
-              rule: '!has(self.destination.encryption) || (has(self.destination.encryption.recipients) && size(self.destination.encryption.recipients) > 0)'
+              rule: "!has(self.destination.encryption) || (has(self.destination.encryption.recipients) && size(self.destination.encryption.recipients) > 0)"
             - message: verify needs the private key, in destination.encryption.secretRef
-              rule: '!has(self.verify) || !has(self.destination.encryption) || has(self.destination.encryption.secretRef)'
+              rule: "!has(self.verify) || !has(self.destination.encryption) || has(self.destination.encryption.secretRef)"
           status:
             default:
               observedGeneration: -1
@@ -298,8 +298,8 @@ spec:
                       type: string
                     status:
                       enum:
-                      - 'True'
-                      - 'False'
+                      - "True"
+                      - "False"
                       - Unknown
                       type: string
                     type:
@@ -465,18 +465,18 @@ spec:
         x-kubernetes-validations:
         - message: metadata.name may have at most 63 characters, because each snapshot carries it as a label
           rule: size(self.metadata.name) <= 63
-        - message: 'destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.destination) && has(self.spec.destination.s3) && has(self.spec.destination.s3.credentialsSecretRef) && has(self.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name != '') || (size(self.spec.destination.s3.credentialsSecretRef.name) <= 253 && self.spec.destination.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.destination) && has(self.spec.destination.s3) && has(self.spec.destination.s3.credentialsSecretRef) && has(self.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name != '''') || (size(self.spec.destination.s3.credentialsSecretRef.name) <= 253 && self.spec.destination.s3.credentialsSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.s3) && has(oldSelf.spec.destination.s3.credentialsSecretRef) && has(oldSelf.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name == oldSelf.spec.destination.s3.credentialsSecretRef.name)'
-        - message: 'destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.destination) && has(self.spec.destination.s3) && has(self.spec.destination.s3.credentialsSecretRef) && has(self.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name != '') || (size(self.spec.destination.s3.credentialsSecretRef.name) <= 253 && self.spec.destination.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.s3) && has(oldSelf.spec.destination.s3.credentialsSecretRef) && has(oldSelf.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name == oldSelf.spec.destination.s3.credentialsSecretRef.name)"
+        - message: "destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.destination) && has(self.spec.destination.pvc) && has(self.spec.destination.pvc.claimName)) || (size(self.spec.destination.pvc.claimName) <= 253 && self.spec.destination.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.destination) && has(self.spec.destination.pvc) && has(self.spec.destination.pvc.claimName)) || (size(self.spec.destination.pvc.claimName) <= 253 && self.spec.destination.pvc.claimName.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.pvc) && has(oldSelf.spec.destination.pvc.claimName) && self.spec.destination.pvc.claimName == oldSelf.spec.destination.pvc.claimName)'
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.destination) && has(self.spec.destination.pvc) && has(self.spec.destination.pvc.claimName)) || (size(self.spec.destination.pvc.claimName) <= 253 && self.spec.destination.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.pvc) && has(oldSelf.spec.destination.pvc.claimName) && self.spec.destination.pvc.claimName == oldSelf.spec.destination.pvc.claimName)"
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)'
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)"
     served: true
     storage: true
     subresources:

@@ -26,9 +26,9 @@ spec:
       cpu: 500m
       memory: 12Gi
   storage:
-    medium: ''
+    medium: ""
     size: 20Gi
   tls:
     client:
       selfSigned: {}
-  version: 3.6.16
+  version: "3.6.16"

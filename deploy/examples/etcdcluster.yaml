@@ -9,9 +9,9 @@ spec:
   progressDeadlineSeconds: 600
   replicas: 3
   storage:
-    medium: ''
+    medium: ""
     size: 4Gi
   tls:
     client:
       selfSigned: {}
-  version: 3.6.16
+  version: "3.6.16"

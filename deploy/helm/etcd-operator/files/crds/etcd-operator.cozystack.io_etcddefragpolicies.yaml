@@ -55,7 +55,7 @@ spec:
                 description: One EtcdCluster, in the same namespace.
                 properties:
                   name:
-                    default: ''
+                    default: ""
                     type: string
                 type: object
                 x-kubernetes-map-type: atomic
@@ -132,15 +132,15 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: rule.all cannot be combined with freeSpaceAbove, quotaUsageAbove or minReclaim
-                  rule: '!(has(self.all) && self.all) || (!has(self.freeSpaceAbove) && !has(self.quotaUsageAbove) && !has(self.minReclaim))'
+                  rule: "!(has(self.all) && self.all) || (!has(self.freeSpaceAbove) && !has(self.quotaUsageAbove) && !has(self.minReclaim))"
                 - message: rule.freeSpaceAbove must be greater than 0
-                  rule: '!has(self.freeSpaceAbove) || quantity(string(self.freeSpaceAbove)).isGreaterThan(quantity(''0''))'
+                  rule: "!has(self.freeSpaceAbove) || quantity(string(self.freeSpaceAbove)).isGreaterThan(quantity('0'))"
                 - message: rule.minReclaim must be greater than 0
-                  rule: '!has(self.minReclaim) || quantity(string(self.minReclaim)).isGreaterThan(quantity(''0''))'
+                  rule: "!has(self.minReclaim) || quantity(string(self.minReclaim)).isGreaterThan(quantity('0'))"
                 - message: rule.minReclaim needs quotaUsageAbove
-                  rule: '!has(self.minReclaim) || has(self.quotaUsageAbove)'
+                  rule: "!has(self.minReclaim) || has(self.quotaUsageAbove)"
                 - message: rule.minReclaim must not be larger than freeSpaceAbove
-                  rule: '!(has(self.minReclaim) && has(self.freeSpaceAbove)) || quantity(string(self.minReclaim)).compareTo(quantity(string(self.freeSpaceAbove))) <= 0'
+                  rule: "!(has(self.minReclaim) && has(self.freeSpaceAbove)) || quantity(string(self.minReclaim)).compareTo(quantity(string(self.freeSpaceAbove))) <= 0"
               schedule:
                 description: |-
                   When a run starts or a window begins: a schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may
@@ -194,7 +194,7 @@ spec:
             - message: a policy needs exactly one of clusterRef and clusterSelector
               rule: has(self.clusterRef) != has(self.clusterSelector)
             - message: clusterRef.name must name the EtcdCluster to defragment
-              rule: '!has(self.clusterRef) || (has(self.clusterRef.name) && size(self.clusterRef.name) > 0)'
+              rule: "!has(self.clusterRef) || (has(self.clusterRef.name) && size(self.clusterRef.name) > 0)"
           status:
             default:
               observedGeneration: -1
@@ -234,8 +234,8 @@ spec:
                       type: string
                     status:
                       enum:
-                      - 'True'
-                      - 'False'
+                      - "True"
+                      - "False"
                       - Unknown
                       type: string
                     type:
@@ -304,10 +304,10 @@ spec:
         x-kubernetes-validations:
         - message: metadata.name may have at most 63 characters, because each EtcdDefrag carries it as a label
           rule: size(self.metadata.name) <= 63
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)'
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)"
     served: true
     storage: true
     subresources:

@@ -48,7 +48,7 @@ spec:
                 description: The EtcdCluster, in the same namespace.
                 properties:
                   name:
-                    default: ''
+                    default: ""
                     type: string
                 type: object
                 x-kubernetes-map-type: atomic
@@ -72,7 +72,7 @@ spec:
                           etcd-operator-backup.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -80,7 +80,7 @@ spec:
                         description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
                         type: string
                       key:
-                        description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                        description: "For a destination: the folder. For a restore: the exact name of the blob."
                         type: string
                     required:
                     - account
@@ -115,7 +115,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                             x-kubernetes-validations:
-                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                            - message: "write the name of an object: lower-case letters, digits, - and ."
                               rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
@@ -135,12 +135,12 @@ spec:
                           ServiceAccount etcd-operator-backup.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
                       key:
-                        description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                        description: "For a destination: the folder. For a restore: the exact name of the object."
                         type: string
                     required:
                     - bucket
@@ -153,7 +153,7 @@ spec:
                         minLength: 1
                         type: string
                       subPath:
-                        description: 'For a destination: the directory. For a restore: the exact file.'
+                        description: "For a destination: the directory. For a restore: the exact file."
                         type: string
                     required:
                     - claimName
@@ -171,7 +171,7 @@ spec:
                           etcd-operator-backup is used.
                         properties:
                           name:
-                            default: ''
+                            default: ""
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
@@ -185,7 +185,7 @@ spec:
                           used for an IP address, a Service, and a bucket name that is not valid in a host name.
                         type: boolean
                       key:
-                        description: 'For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key.'
+                        description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                         type: string
                       region:
                         description: Region, where the object store has regions.
@@ -198,7 +198,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
-                  rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
+                  rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
               prefix:
                 description: |-
                   Saves only the keys with this prefix, which must end with a slash. An EtcdPrefixRestore restores them. Absent means
@@ -214,10 +214,10 @@ spec:
             - destination
             type: object
             x-kubernetes-validations:
-            - message: 'prefix must be a name that ends with a slash: /a would include the keys of /ab'
-              rule: '!has(self.prefix) || (size(self.prefix) > 1 && self.prefix.endsWith(''/''))'
+            - message: "prefix must be a name that ends with a slash: /a would include the keys of /ab"
+              rule: "!has(self.prefix) || (size(self.prefix) > 1 && self.prefix.endsWith('/'))"
             - message: prefix cannot be changed. Create another EtcdSnapshot
-              rule: 'has(self.prefix) ? (has(oldSelf.prefix) && self.prefix == oldSelf.prefix) : !has(oldSelf.prefix)'
+              rule: "has(self.prefix) ? (has(oldSelf.prefix) && self.prefix == oldSelf.prefix) : !has(oldSelf.prefix)"
           status:
             default:
               observedGeneration: -1
@@ -254,7 +254,7 @@ spec:
                         format: int64
                         type: integer
                       terminating:
-                        description: 'Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again.'
+                        description: "Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again."
                         format: int64
                         type: integer
                       unchanged:
@@ -295,7 +295,7 @@ spec:
                     format: date-time
                     type: string
                   revision:
-                    description: 'etcd''s revision: every write up to it is in the snapshot.'
+                    description: "etcd's revision: every write up to it is in the snapshot."
                     format: int64
                     type: integer
                   sizeBytes:
@@ -356,8 +356,8 @@ spec:
                       type: string
                     status:
                       enum:
-                      - 'True'
-                      - 'False'
+                      - "True"
+                      - "False"
                       - Unknown
                       type: string
                     type:
@@ -396,18 +396,18 @@ spec:
         - spec
         type: object
         x-kubernetes-validations:
-        - message: 'destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.destination) && has(self.spec.destination.s3) && has(self.spec.destination.s3.credentialsSecretRef) && has(self.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name != '') || (size(self.spec.destination.s3.credentialsSecretRef.name) <= 253 && self.spec.destination.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.destination) && has(self.spec.destination.s3) && has(self.spec.destination.s3.credentialsSecretRef) && has(self.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name != '''') || (size(self.spec.destination.s3.credentialsSecretRef.name) <= 253 && self.spec.destination.s3.credentialsSecretRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.s3) && has(oldSelf.spec.destination.s3.credentialsSecretRef) && has(oldSelf.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name == oldSelf.spec.destination.s3.credentialsSecretRef.name)'
-        - message: 'destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "destination.s3.credentialsSecretRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.destination) && has(self.spec.destination.s3) && has(self.spec.destination.s3.credentialsSecretRef) && has(self.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name != '') || (size(self.spec.destination.s3.credentialsSecretRef.name) <= 253 && self.spec.destination.s3.credentialsSecretRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.s3) && has(oldSelf.spec.destination.s3.credentialsSecretRef) && has(oldSelf.spec.destination.s3.credentialsSecretRef.name) && self.spec.destination.s3.credentialsSecretRef.name == oldSelf.spec.destination.s3.credentialsSecretRef.name)"
+        - message: "destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.destination) && has(self.spec.destination.pvc) && has(self.spec.destination.pvc.claimName)) || (size(self.spec.destination.pvc.claimName) <= 253 && self.spec.destination.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.destination) && has(self.spec.destination.pvc) && has(self.spec.destination.pvc.claimName)) || (size(self.spec.destination.pvc.claimName) <= 253 && self.spec.destination.pvc.claimName.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.pvc) && has(oldSelf.spec.destination.pvc.claimName) && self.spec.destination.pvc.claimName == oldSelf.spec.destination.pvc.claimName)'
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
+        - message: "destination.pvc.claimName must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.destination) && has(self.spec.destination.pvc) && has(self.spec.destination.pvc.claimName)) || (size(self.spec.destination.pvc.claimName) <= 253 && self.spec.destination.pvc.claimName.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.destination) && has(oldSelf.spec.destination.pvc) && has(oldSelf.spec.destination.pvc.claimName) && self.spec.destination.pvc.claimName == oldSelf.spec.destination.pvc.claimName)"
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
           rule: has(self.status) || !(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'))
-        - message: 'clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, ''-'' and ''.'''
-          rule: '!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches(''^[a-z0-9]+((-+|[.])[a-z0-9]+)*$'')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)'
+        - message: "clusterRef.name must be a valid name: 1 to 253 characters of a-z, 0-9, '-' and '.'"
+          rule: "!(has(self.spec.clusterRef) && has(self.spec.clusterRef.name)) || (size(self.spec.clusterRef.name) <= 253 && self.spec.clusterRef.name.matches('^[a-z0-9]+((-+|[.])[a-z0-9]+)*$')) || (has(oldSelf.spec.clusterRef) && has(oldSelf.spec.clusterRef.name) && self.spec.clusterRef.name == oldSelf.spec.clusterRef.name)"
     served: true
     storage: true
     subresources:
