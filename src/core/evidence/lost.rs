@@ -8,7 +8,7 @@
 use crate::{
     disk::room,
     etcd::Alarm,
-    evidence::placement::is_evacuated,
+    evidence::{crowding, placement::is_evacuated},
     lost_node::is_lost,
     reason::Reason,
     running::{is_up_to_date, runs_elsewhere},
@@ -40,6 +40,7 @@ pub fn lost(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
         .or_else(|| is_lost(s, m).then_some(Reason::NodeLost))
         .or_else(|| is_full_learner(s, m).then_some(Reason::NoSpaceAlarm))
         .or_else(|| is_evacuated(s, m).then_some(Reason::NodeUnschedulable))
+        .or_else(|| crowding::is_evacuated(s, m).then_some(Reason::VoterMoves))
 }
 
 /// Whether only this learner's database raises the alarm. etcd does not defragment a learner, and it may not be promoted soon.

@@ -497,6 +497,8 @@ pub enum Shutdown {
     Evict,
     /// The PDB's status lags, or etcd is shutting down.
     Wait,
+    /// Nothing, and its Pod keeps the voter label, so that no drain can evict it beside another voter.
+    KeepLabel,
     /// Nothing.
     Skip,
 }

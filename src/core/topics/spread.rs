@@ -3,6 +3,8 @@
 //! The status names the voter and its Pod first. A restart then takes the way of every other restart, and a replacement that of an
 //! evacuation. Only the scheduler knows whether a free node has room, so an attempt may fail. The status then keeps the nodes that
 //! were free, and the next attempt needs another free node or another spec, and the end of a backoff.
+//!
+//! A voter that a drain has evicted already is replaced like a lost member: see [`crowding::is_drained`].
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -27,10 +29,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(86_400);
 
 /// Whether this waiting member's Pod is set up on a node of its own.
 fn is_prepared(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let is_set_up =
-        m.pod.present().is_some_and(|pod| pod.ip.is_some() && pod.trouble.is_none() && !pod.deleting);
-    let has_node = placement::node(s, m).is_some_and(|node| !node.down && !node.unschedulable);
-    m.member.stays() && is_set_up && has_node && crowding::neighbours(s, m) == 0
+    crowding::is_set_up(s, m) && crowding::neighbours(s, m) == 0
 }
 
 /// Deletes the voter once its successor is prepared, which cannot be undone. The voter stays until that successor votes.
@@ -69,7 +68,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &ClusterDecision) -> Option<Box
         Some(attempt) if attempt.voter.is_some() => follow(s, *attempt),
         last => {
             let last = last.map(|last| without_outdated(s, *last));
-            let may_begin = *next == ClusterDecision::Settled && crowding::has_lasted(s);
+            let may_begin = *next == ClusterDecision::Settled;
             may_begin.then(|| begin(s, last.clone().unwrap_or_default())).flatten().or(last)
         }
     }
@@ -93,11 +92,16 @@ fn begin(s: &ClusterSituation, last: VoterMove) -> Option<VoterMove> {
         return None;
     }
     let movable = s.members.iter().filter_map(|m| Some((m, crowding::way(s, m, &last.tried)?)));
-    let (m, (_, offered)) = movable.min_by_key(|(m, (way, _))| {
+    let (m, (way, offered)) = movable.min_by_key(|(m, (way, _))| {
         (Reverse(crowding::neighbours(s, m)), *way, s.is_leader(m), Reverse(m.member.created))
     })?;
     let voter = Some((m.member.name.clone(), m.pod.present()?.uid.clone()));
-    Some(VoterMove { voter, offered, revision: s.cluster.revision(false), ..last })
+    crowding::has_lasted(s, way).then(|| VoterMove {
+        voter,
+        offered,
+        revision: s.cluster.revision(false),
+        ..last
+    })
 }
 
 /// Whether this waiting member is of no use for a move. Its Pod only prefers a free node, because it may yet have to replace a lost

@@ -6,7 +6,10 @@ use etcd_operator_core::{
     reason::Reason,
     situation::*,
     time::Time,
-    topics::rollout_limit::{self, QueuePhase},
+    topics::{
+        resources::shutdown,
+        rollout_limit::{self, QueuePhase},
+    },
     view::*,
     window::MaintenanceWindow,
 };
@@ -148,14 +151,19 @@ fn a_move_waits_for_the_maintenance_window_and_the_limit_on_rollouts() {
 fn with_successor(on: Option<char>) -> ClusterSituation {
     let mut s = healthy(3);
     place(&mut s, "aab", "c", "");
-    assert_eq!((moves(&mut s, 300), decide(&s)), (None, ClusterDecision::Act(ClusterAction::PrepareMember)));
+    add_successor(&mut s, on);
+    s
+}
+
+/// The cluster prepares a successor at once, whose Pod is on this node.
+fn add_successor(s: &mut ClusterSituation, on: Option<char>) {
+    assert_eq!((moves(s, 0), decide(s)), (None, ClusterDecision::Act(ClusterAction::PrepareMember)));
     let pod = PodView { node: on.map(String::from), ip: on.and(pod(9).ip), ..idle_pod(9) };
     let mut m = MemberFacts { pod: Presence::Present(pod), pvc: Presence::Present(pvc(9)), ..newcomer(9) };
     (m.member.waiting, m.member.created) = (true, s.now);
     s.nodes.of_members.extend(on.map(|name| (m.member.uid.clone(), node(name))));
     s.waiting.push(m);
-    record(&mut s);
-    s
+    record(s);
 }
 
 fn deleted(s: &ClusterSituation) -> Option<String> {
@@ -188,5 +196,83 @@ fn a_successor_without_a_free_node_is_discarded_and_no_other_follows() {
         s.waiting.clear();
         assert_eq!((moves(&mut s, 900_000), decide(&s)), (None, ClusterDecision::Settled));
         assert!(warning(&s).is_some());
+    }
+}
+
+/// Node a is cordoned, and a drain has evicted these members. Their local volumes keep them Pending.
+fn drained(nodes: &str, free: &str, evicted: &[usize]) -> ClusterSituation {
+    let mut s = healthy(nodes.len() as u64);
+    place(&mut s, nodes, free, "");
+    s.nodes.of_members.values_mut().for_each(|node| node.unschedulable = node.name == "a");
+    evicted.iter().for_each(|n| evict(&mut s, *n));
+    s
+}
+
+fn evict(s: &mut ClusterSituation, n: usize) {
+    let why =
+        "0/3 nodes are available: 1 node(s) were unschedulable, 2 node(s) had volume node affinity conflict";
+    stop(s, n, Some(PodFailure::Unschedulable(why.into())));
+    pod_of(&mut s.members[n]).node = None;
+}
+
+#[test]
+fn a_voter_that_a_drain_has_evicted_from_a_shared_node_is_replaced_at_once_also_outside_the_window() {
+    for window in
+        [MaintenanceWindow::Open, MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() }]
+    {
+        let mut s = ClusterSituation { window, ..drained("baa", "c", &[1]) };
+        add_successor(&mut s, Some('c'));
+        assert_eq!(deleted(&s), Some("m1".into()));
+    }
+}
+
+#[test]
+fn a_voter_leaves_a_shared_node_that_is_cordoned_before_it_is_evicted() {
+    let mut s = drained("baa", "c", &[]);
+    add_successor(&mut s, Some('c'));
+    assert!(deleted(&s).is_some_and(|name| name != "m0" && name != "m9"));
+}
+
+#[test]
+fn an_evicted_voter_is_replaced_although_its_neighbour_has_begun_to_move() {
+    let mut s = drained("baa", "c", &[]);
+    add_successor(&mut s, Some('c'));
+    s.members[2].member.deleting = Some(s.now);
+    (s.nodes.free, s.nodes.volumes) = Default::default();
+    evict(&mut s, 1);
+    assert_eq!(deleted(&s), Some("m1".into()));
+}
+
+#[test]
+fn an_evicted_voter_keeps_its_data_unless_a_successor_can_join() {
+    let mut pending = drained("baa", "c", &[1]);
+    add_successor(&mut pending, None);
+    assert_eq!((moves(&mut pending, 9_000), deleted(&pending)), (None, None));
+    for nodes in ["baa", "bdeaa"] {
+        let mut s = drained(nodes, "c", &[nodes.len() - 1]);
+        add_successor(&mut s, Some('c'));
+        stop(&mut s, 0, None);
+        assert_eq!(deleted(&s), None, "{nodes}");
+    }
+    // No node is free, the voter had a node of its own, or the other voter is no quorum.
+    for mut s in [
+        drained("baa", "", &[1]),
+        drained("dabb", "c", &[1]),
+        drained("aa", "c", &[1]),
+        drained("a", "c", &[0]),
+    ] {
+        assert_eq!(moves(&mut s, 9_000), None);
+        assert!(!matches!(decide(&s), ClusterDecision::Act(_)), "{:?}", decide(&s));
+    }
+}
+
+#[test]
+fn a_voter_that_leaves_a_shared_node_stays_under_the_pdb_until_it_is_removed() {
+    let mut s = cluster(3, vec![voter(0), voter(1), leaving(voter(2)), voter(3)]);
+    place(&mut s, "baac", "", "");
+    s.nodes.of_members.values_mut().for_each(|node| node.unschedulable = node.name == "a");
+    for (min_available, expected) in [(2, Shutdown::Wait), (3, Shutdown::KeepLabel)] {
+        s.pdb = PdbState::Present { min_available, right: true };
+        assert_eq!(shutdown::method(&s, &s.members[2]), expected);
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     guard::Change,
     reason::Reason,
     record::MemberRecord,
-    situation::{MemberSituation, RemovalCheck},
+    situation::{MemberSituation, RemovalCheck, Shutdown},
     topics::membership::join::instruction,
     view::Presence,
     volume::{is_foreign, is_volume_doomed},
@@ -72,7 +72,7 @@ pub(crate) fn leave(s: &MemberSituation) -> Option<MemberDecision> {
 /// One of two voters keeps the label. The PDB allows no eviction anyway, and without it a drain could evict the member while the
 /// quorum needs it.
 fn unlabel(s: &MemberSituation) -> Option<MemberDecision> {
-    if s.list.list().is_some_and(|list| list.voters().count() == 2) {
+    if s.shutdown == Shutdown::KeepLabel || s.list.list().is_some_and(|list| list.voters().count() == 2) {
         return None;
     }
     let pod = s.facts.pod.present().filter(|pod| pod.ours && !pod.deleting && pod.voter_label)?;

@@ -25,7 +25,7 @@ fn queue(s: &ClusterSituation) -> Vec<&MemberFacts> {
 /// How many members may wait. None may hold the node or the quota that a member ahead of it needs.
 fn allowed(s: &ClusterSituation) -> usize {
     let lacks_room = |m: &MemberFacts| match m.trouble() {
-        _ if placement::is_retired(s, m) => false,
+        _ if placement::is_retired(s, m) || crowding::is_drained(s, m) => false,
         // A new Pod is also unschedulable until its volume is bound, or an autoscaler has added a node.
         Some(PodFailure::Unschedulable(_)) => s.is_voter(m) || m.is_stalled(),
         _ => m.refused.is_some(),

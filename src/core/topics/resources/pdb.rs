@@ -5,7 +5,7 @@
 //! unlabelled voters, evictions leave `minAvailable + u` voters, and that must always be a quorum. This gives the order:
 //!
 //! - `minAvailable` rises before one more Pod is labelled.
-//! - A Pod loses its label before its member is removed from etcd, unless it is one of two voters.
+//! - A Pod loses its label before its member is removed from etcd, unless it is one of two voters or [shares its node](super::shutdown).
 //! - `minAvailable` falls after that, and only while no member is joining or leaving.
 //!
 //! No member is created while the cached PDB differs from the wanted one. So a new member never meets a `minAvailable` that

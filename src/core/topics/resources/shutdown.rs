@@ -2,7 +2,7 @@
 
 use crate::{
     action::{MemberAction, MemberDecision, wait_soon},
-    evidence::placement,
+    evidence::{crowding, placement},
     guard::Change,
     health,
     lost::lost_volume,
@@ -26,7 +26,13 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> Shutdown {
     // Its successor may serve before the PDB has followed the promotion.
     let is_rising = pdb::is_below_quorum(s);
     if is_needed || !(can_return && is_early && pdb::can_spare_one(s)) {
-        Shutdown::Skip
+        // The drain of a shared node may just have evicted the other voter. The quorum of an even number of voters is one more than
+        // the next quorum, so a PDB that has risen can count the removed member.
+        match crowding::neighbours(s, m) > 0 && s.voters().count().is_multiple_of(2) {
+            true if is_rising => Shutdown::Wait,
+            true => Shutdown::KeepLabel,
+            false => Shutdown::Skip,
+        }
     } else if is_rising || pod.deleting || pdb::refuses_eviction(s, m) {
         Shutdown::Wait
     } else {
@@ -39,7 +45,7 @@ pub(crate) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
     let pod = s.facts.pod.present().filter(|_| s.departure == RemovalCheck::Go)?;
     let (pod_uid, peer_url) = (pod.uid.clone(), s.facts.member.peer_url.clone());
     Some(match s.shutdown {
-        Shutdown::Skip => return None,
+        Shutdown::Skip | Shutdown::KeepLabel => return None,
         Shutdown::Wait => wait_soon(Reason::MemberLeaving),
         Shutdown::Evict if s.granted => {
             MemberDecision::Act(MemberAction::EvictPod { pod_uid, why: Reason::MemberLeaving })
