@@ -7,6 +7,7 @@ use etcd_operator_core::{
     api::{ActionResult, ApiFailure},
     etcd::{Compacted, EtcdFailure, Heartbeat, KvHash, MemberStatus, Probe},
     guard::{Answer, Change, Defragmentation, GuardReport, Request},
+    history::HeapUsage,
     ids::{MemberName, Uid},
     links::PeerMetrics,
     observed::{Endpoint, ObservedCluster},
@@ -91,6 +92,12 @@ pub(crate) enum MaintenanceMsg {
 pub(crate) enum CompactionMsg {
     /// The answer of the recorders.
     Recorded(Recorded),
+    /// The sampled member's heap. None if it could not be measured.
+    Heap(Option<HeapUsage>),
+    /// Bytes in use in the fullest database. None if no voter has answered.
+    Voters(Option<u64>),
+    /// Result of interrupting a snapshot.
+    SnapshotInterrupted(ActionResult),
     /// Result of compacting to this revision.
     Compacted(u64, Result<Box<Compacted>, EtcdFailure>),
 }

@@ -149,6 +149,7 @@ fn facts(n: u64) -> MemberFacts {
         made_from: 1,
         restore: None,
         quota: None,
+        memory_limit: None,
     };
     MemberFacts {
         member: view,
@@ -247,7 +248,8 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             warnings: vec![],
             unretained: None,
             failing_backups: None,
-            has_retention: false,
+            never_compacts: false,
+            memory_limit: None,
             clients: Vec::new(),
             client_service_differs: false,
             client_service_waits: false,

@@ -15,6 +15,7 @@ use etcd_operator_core::{
     observed::{Endpoint, ObservedCluster},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
+    topics::maintenance::compaction::Budget,
 };
 use etcd_operator_etcd::Growth;
 use ractor::ActorId;
@@ -35,8 +36,8 @@ pub(super) struct Monitor {
     first: Option<Box<MemberStatus>>,
     /// The followers whose links are read while the cluster is idle, and the task that reads them.
     links: Option<(Vec<(ActorId, Endpoint)>, Tasks)>,
-    /// See [`Growth::quota`].
-    quota: watch::Sender<Option<u64>>,
+    /// See [`Growth::budget`].
+    budget: watch::Sender<Option<Budget>>,
     backoff: Backoff,
     not_before: Time,
 }
@@ -48,7 +49,7 @@ impl Default for Monitor {
             running: None,
             first: None,
             links: None,
-            quota: watch::Sender::new(None),
+            budget: watch::Sender::new(None),
             backoff,
             not_before: Time(0),
         }
@@ -89,18 +90,18 @@ impl Monitor {
         let on_heartbeat =
             move |heartbeat| drop(me.cast(SupervisorMsg::Heartbeat(uid.clone(), Box::new(heartbeat))));
         let (reader, monitored, mut task) = (scope.reader.clone(), target.clone(), Tasks::default());
-        let (me, quota) = (scope.me.actor().clone(), self.quota.subscribe());
+        let (me, budget) = (scope.me.actor().clone(), self.budget.subscribe());
         let on_sample = move |status| drop(me.cast(SupervisorMsg::Sampled(Box::new(status))));
         let monitor = async move {
-            reader.monitor(&monitored, &on_heartbeat, Some(Growth { quota, on_sample: &on_sample })).await
+            reader.monitor(&monitored, &on_heartbeat, Some(Growth { budget, on_sample: &on_sample })).await
         };
         task.run(scope.me.actor(), monitor, SupervisorMsg::MonitorEnded, SupervisorMsg::Panicked);
         self.running = Some((target, task));
     }
 
-    /// Has the database measured while clients write, often enough to keep it below `quota`.
-    pub(super) fn sample_below(&self, quota: Option<u64>) {
-        self.quota.send_if_modified(|known| std::mem::replace(known, quota) != quota);
+    /// Has the database measured while clients write, often enough to keep it below `budget`.
+    pub(super) fn sample_below(&self, budget: Option<Budget>) {
+        self.budget.send_if_modified(|known| std::mem::replace(known, budget) != budget);
     }
 
     /// Whether this member's heartbeat shows a change in etcd.

@@ -1111,8 +1111,8 @@ spec:
                   autoCompactionRetention:
                     description: |-
                       `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
-                      mode periodic, revisions in mode revision). Absent means that the operator compacts the oldest history when the
-                      database nears its quota. 0 turns both off.
+                      mode periodic, revisions in mode revision). In any case the operator compacts the oldest history when the
+                      database nears its quota or the memory limit. 0 turns both off.
                     pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
                     x-kubernetes-validations:
@@ -3025,8 +3025,8 @@ spec:
                       autoCompactionRetention:
                         description: |-
                           `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
-                          mode periodic, revisions in mode revision). Absent means that the operator compacts the oldest history when the
-                          database nears its quota. 0 turns both off.
+                          mode periodic, revisions in mode revision). In any case the operator compacts the oldest history when the
+                          database nears its quota or the memory limit. 0 turns both off.
                         pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                         type: string
                       backendBboltFreelistType:

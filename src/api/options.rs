@@ -148,11 +148,11 @@ options! {
         "periodic or revision", else "periodic";
 
         /// `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
-        /// mode periodic, revisions in mode revision). Absent means that the operator compacts the oldest history when the
-        /// database nears its quota. 0 turns both off.
+        /// mode periodic, revisions in mode revision). In any case the operator compacts the oldest history when the
+        /// database nears its quota or the memory limit. 0 turns both off.
         #[schemars(regex(pattern = crate::values::RETENTION))]
         auto_compaction_retention "autoCompactionRetention": String, "auto-compaction-retention" 5..=7;
-        "a duration, or a number of hours or revisions; [absent](space.md#compaction), the operator compacts near the quota", else "off";
+        "a duration, or a number of hours or revisions; unless it is 0, the operator also [compacts](space.md#compaction)", else "off";
 
         /// `--snapshot-count`: committed Raft entries that etcd keeps in memory before it writes a Raft snapshot. Unrelated
         /// to EtcdSnapshot. Absent means as many as the volumes hold: see status.derivedSnapshotCount.

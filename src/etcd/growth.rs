@@ -5,9 +5,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
-use etcd_operator_core::{
-    etcd::EtcdFailure, observed::Endpoint, topics::maintenance::compaction::sample_interval,
-};
+use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
 use tokio::time::{sleep, timeout};
@@ -60,10 +58,10 @@ struct Header {
 
 /// Sends samples until one fails.
 pub(crate) async fn run(etcd: &Etcd, target: &Endpoint, channel: Channel, growth: Growth<'_>) -> EtcdFailure {
-    let Growth { mut quota, on_sample } = growth;
+    let Growth { mut budget, on_sample } = growth;
     let mut revision = None;
     loop {
-        let Some(limit) = quota.wait_for(Option::is_some).await.ok().and_then(|quota| *quota) else {
+        let Some(limit) = budget.wait_for(Option::is_some).await.ok().and_then(|budget| *budget) else {
             return std::future::pending().await;
         };
         let call = Call { channel: channel.clone(), target, limit: etcd.deadlines().read };
@@ -71,15 +69,15 @@ pub(crate) async fn run(etcd: &Etcd, target: &Endpoint, channel: Channel, growth
             Ok(status) => status,
             Err(failure) => return failure,
         };
-        let (newest, interval) = (status.revision, sample_interval(limit, status.db_size_in_use));
+        let (newest, interval) = (status.revision, limit.sample_interval(status.db_size_in_use));
         on_sample(status);
         if revision.replace(newest) == Some(newest) {
             // The next sample may show no new revision, if the watch has ended for another reason.
             revision = None;
             written(etcd, Call { limit: NO_LIMIT, ..call }, newest).await;
         } else {
-            // A lower quota shortens the interval.
-            let _ = timeout(interval, quota.changed()).await;
+            // A lower budget shortens the interval.
+            let _ = timeout(interval, budget.changed()).await;
         }
     }
 }

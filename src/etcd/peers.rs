@@ -1,9 +1,10 @@
-//! Reads a member's links to its peers, its WAL syncs and its last compaction from its metrics. etcd's gRPC API does not report them.
+//! Reads a member's links to its peers, its WAL syncs, its heap and its last compaction from its metrics. etcd's gRPC API does not report them.
 
 use std::{error::Error, io::BufRead as _, net::SocketAddr, time::Duration};
 
 use etcd_operator_core::{
     etcd::EtcdFailure,
+    history::HeapUsage,
     ids::MemberId,
     links::PeerMetrics,
     observed::{Endpoint, METRICS_PORT},
@@ -18,6 +19,9 @@ use crate::{dial::Dialer, tunnel::Stream};
 
 /// Even with `--metrics=extensive`, etcd returns less than a tenth of this.
 const MAX_METRICS_BYTES: usize = 4 << 20;
+
+/// The heap size at which Go collects garbage next. Unlike the bytes that are allocated, it does not swing between two collections.
+const HEAP: &str = "go_memstats_next_gc_bytes";
 
 /// The least that hyper allows. Its default grows to 400 kB.
 const READ_BUFFER: usize = 8 << 10;
@@ -46,8 +50,8 @@ async fn from_metrics_port(target: &Endpoint) -> Option<String> {
     metrics(Box::new(stream), target).await.ok()
 }
 
-/// The samples of etcd's own metrics, without the buckets of histograms. Metrics are sorted by name, so the read ends at Go's
-/// first, after a quarter of the response.
+/// The samples of etcd's own metrics, without the buckets of histograms, and [`HEAP`]. Metrics are sorted by name, so the read
+/// ends there, after about a third of the response.
 async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<String, Box<dyn Error + Send + Sync>> {
     let (mut sender, connection) =
         http1::Builder::new().max_buf_size(READ_BUFFER).handshake(TokioIo::new(stream)).await?;
@@ -64,11 +68,14 @@ async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<String, B
             let data = frame?.into_data().unwrap_or_default();
             let mut rest = &data[..];
             while rest.read_until(b'\n', &mut line)? > 0 {
-                if line.starts_with(b"go_") {
-                    return Ok(samples);
-                } else if line.ends_with(b"\n") {
-                    let sample = line.starts_with(b"etcd_").then(|| str::from_utf8(&line).ok()).flatten();
+                if line.ends_with(b"\n") {
+                    let is_last = line.starts_with(HEAP.as_bytes());
+                    let is_wanted = is_last || line.starts_with(b"etcd_");
+                    let sample = is_wanted.then(|| str::from_utf8(&line).ok()).flatten();
                     samples.extend(sample.filter(|sample| !sample.contains("_bucket{")));
+                    if is_last {
+                        return Ok(samples);
+                    }
                     line.clear();
                 }
             }
@@ -81,8 +88,12 @@ async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<String, B
 
 /// None if another member than `expected` has answered. Pod IPs are reused.
 fn parse(text: &str, expected: Option<MemberId>) -> Option<PeerMetrics> {
-    let mut read =
-        PeerMetrics { compacted: compacted(text).unwrap_or(0), wal: wal(text), ..PeerMetrics::default() };
+    let mut read = PeerMetrics {
+        compacted: compacted(text).unwrap_or(0),
+        heap: heap(text),
+        wal: wal(text),
+        ..PeerMetrics::default()
+    };
     for (name, labels) in text.lines().filter_map(|line| line.split_once('{')) {
         let positive = |label: &str| sample(labels, label).filter(|(_, value)| *value > 0).map(|(id, _)| id);
         match name {
@@ -109,6 +120,11 @@ fn wal(text: &str) -> Option<WalSyncs> {
     })
 }
 
+fn heap(text: &str) -> Option<HeapUsage> {
+    let live_keys = unlabelled(text, "etcd_debugging_mvcc_keys_total").and_then(number).unwrap_or(0);
+    Some(HeapUsage { bytes: number(unlabelled(text, HEAP)?)?, live_keys })
+}
+
 fn compacted(text: &str) -> Option<u64> {
     number(unlabelled(text, "etcd_debugging_mvcc_compact_revision")?)
 }
@@ -132,7 +148,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_read_ends_after_etcds_metrics_however_the_response_is_cut() {
+    async fn the_read_ends_after_the_heap_however_the_response_is_cut() {
         let (ours, mut theirs) = duplex(3);
         let target = Endpoint::new("a".into(), "u".into(), [127, 0, 0, 1].into(), "a", Default::default());
         let answer = async {
@@ -140,13 +156,13 @@ mod tests {
             while !request.ends_with(b"\r\n\r\n") {
                 request.push(theirs.read_u8().await.unwrap());
             }
-            let text = "HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n# HELP\netcd_a 1\netcd_b_bucket{le=\"1\"} 2\netcd_b_count 2\ngo_";
+            let text = "HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n# HELP\netcd_a 1\netcd_b_bucket{le=\"1\"} 2\netcd_b_count 2\ngo_a 3\ngo_memstats_next_gc_bytes 4\n";
             theirs.write_all(text.as_bytes()).await.unwrap();
         };
         let both = async { futures::join!(metrics(Box::new(ours), &target), answer).0 };
         assert_eq!(
             timeout(Duration::from_secs(1), both).await.unwrap().unwrap(),
-            "etcd_a 1\netcd_b_count 2\n"
+            "etcd_a 1\netcd_b_count 2\ngo_memstats_next_gc_bytes 4\n"
         );
     }
 
@@ -160,10 +176,12 @@ etcd_network_peer_round_trip_time_seconds_count{To="b"} 1.2e+06
 etcd_network_snapshot_send_inflights_total{To="b"} 0
 etcd_network_snapshot_send_inflights_total{To="c"} 1
 etcd_debugging_mvcc_compact_revision 7
+etcd_debugging_mvcc_keys_total 3
 etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 2.5e+06
 etcd_disk_wal_fsync_duration_seconds_sum 1234.5
 etcd_disk_wal_fsync_duration_seconds_count 2.5e+06
 etcd_server_id{server_id="a"} 1
+go_memstats_next_gc_bytes 9.1e+06
 "#;
         let (a, b, c) = (MemberId(10), MemberId(11), MemberId(12));
         let wanted = PeerMetrics {
@@ -171,6 +189,7 @@ etcd_server_id{server_id="a"} 1
             checks: [(b, 1_200_000)].into(),
             receiving: [c].into(),
             compacted: 7,
+            heap: Some(HeapUsage { bytes: 9_100_000, live_keys: 3 }),
             wal: Some(WalSyncs { count: 2_500_000, micros: 1_234_500_000 }),
         };
         assert_eq!((parse(text, Some(a)), parse(text, Some(b))), (Some(wanted), None));

@@ -9,7 +9,7 @@ use etcd_operator_core::{
     links::PeerMetrics,
     login::{Login, Password, PasswordId},
     observed::Endpoint,
-    topics::auth::grants::UserChange,
+    topics::{auth::grants::UserChange, maintenance::compaction::Budget},
 };
 use futures::future::BoxFuture;
 
@@ -24,8 +24,8 @@ pub struct Added {
 
 /// The part of [`EtcdReads::monitor`] that measures the database while clients write.
 pub struct Growth<'a> {
-    /// The size that the database must stay below. None stops the samples.
-    pub quota: tokio::sync::watch::Receiver<Option<u64>>,
+    /// What the database must stay below. None stops the samples.
+    pub budget: tokio::sync::watch::Receiver<Option<Budget>>,
     /// Gets each sample.
     pub on_sample: &'a (dyn Fn(MemberStatus) + Send + Sync),
 }

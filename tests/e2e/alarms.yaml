@@ -35,6 +35,7 @@ tests:
   "defrag::": [member-down]
   defrag::a_cluster_full_of_history: [full-database]
   defrag::a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_is_given_back_leader_last: [full-database]
+  defrag::history_fills_no_cluster_that_has_a_long_retention_or_is_paused: [ReconcilePaused]
   defrag::a_policy_defragments_the_clusters_that_it_chooses_and_no_others: [DefragMissed]
   "degraded::": [outage, crash]
   degraded::a_foreign_volume_of_our_name_is_never_mounted: [ForeignObject]

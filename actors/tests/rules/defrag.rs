@@ -20,9 +20,9 @@ fn fill(world: &World, size: u64, in_use: u64) {
     world.at(|s| s.etcd.sizes = ids.into_iter().map(|id| (id, (size, in_use))).collect());
 }
 
-/// Every member's quota is 1,000,000 bytes. With a retention, the operator does not defragment before the alarm.
+/// Every member's quota is 1,000,000 bytes. With a retention of zero, the operator does not defragment before the alarm.
 async fn with_quota(replicas: usize) -> World {
-    let options = json!({"quotaBackendBytes": 1_000_000, "autoCompactionRetention": "1h"});
+    let options = json!({"quotaBackendBytes": 1_000_000, "autoCompactionRetention": "0"});
     World::with_formed_spec(replicas, json!({"options": options})).await
 }
 
@@ -291,6 +291,24 @@ fn start_snapshot(world: &World, name: &str) {
         json!({"ownerReferences": [owner], "labels": {labels::MANAGED_BY: labels::MANAGED_BY_VALUE}});
     let agent = json!({"name": names::SNAPSHOT_CONTAINER, "state": {"running": {}}});
     world.create(Kind::Pod, name, json!({"metadata": metadata, "status": {"containerStatuses": [agent]}}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_starts_over_once_before_it_fills_a_follower() {
+    let world = World::with_formed_spec(3, json!({"options": {"quotaBackendBytes": 1_000_000}})).await;
+    fill(&world, 700_000, 600_000);
+    start_snapshot(&world, "nightly");
+    let interruptions = || world.done().iter().filter(|done| done.verb == "InterruptSnapshot").count();
+    for (in_use, expected) in [(700_000, 0), (900_000, 0), (980_000, 1), (985_000, 1)] {
+        world.at(|s| {
+            let etcd = &s.etcd.instances[0];
+            let follower = etcd.members.iter().map(|m| m.id).find(|id| Some(*id) != etcd.leader).unwrap();
+            s.etcd.sizes.insert(follower, (in_use, in_use));
+            s.etcd.revision += 1;
+        });
+        world.run_for(secs(30)).await;
+        assert_eq!(interruptions(), expected, "{in_use}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

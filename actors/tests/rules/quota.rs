@@ -45,10 +45,10 @@ async fn a_refused_quota_goes_ahead_whichever_member_is_defragmented_last() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_history_has_filled_cures_itself_unless_it_has_a_retention() {
-    for has_retention in [false, true] {
-        let options =
-            json!({"quotaBackendBytes": 1_000_000, "autoCompactionRetention": has_retention.then_some("1h")});
+async fn a_cluster_that_history_has_filled_cures_itself_unless_its_retention_is_zero() {
+    for (retention, stays_full) in [(None, false), (Some("1h"), false), (Some("0"), true), (Some("0s"), true)]
+    {
+        let options = json!({"quotaBackendBytes": 1_000_000, "autoCompactionRetention": retention});
         let world = World::with_formed_spec(3, json!({"options": options})).await;
         world.run_for(secs(300)).await;
         world.at(|s| {
@@ -56,6 +56,6 @@ async fn a_cluster_that_history_has_filled_cures_itself_unless_it_has_a_retentio
             (s.etcd.revision, s.etcd.no_space) = (824, true);
         });
         world.run_for(secs(60)).await;
-        assert_eq!(world.at(|s| s.etcd.no_space), has_retention);
+        assert_eq!(world.at(|s| s.etcd.no_space), stays_full, "{retention:?}");
     }
 }

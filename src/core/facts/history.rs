@@ -20,6 +20,15 @@ pub enum Compaction {
     Failing,
 }
 
+/// A member's heap, by its metrics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HeapUsage {
+    /// The size to which the heap grows before the next garbage collection.
+    pub bytes: u64,
+    /// The number of keys that are not deleted.
+    pub live_keys: u64,
+}
+
 /// Consecutive revisions, and the bytes by which they have grown the database.
 #[derive(Debug, Clone, Copy)]
 struct Span {

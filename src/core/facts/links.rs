@@ -11,6 +11,7 @@ use std::{
 };
 
 use crate::{
+    history::HeapUsage,
     ids::MemberId,
     time::Time,
     wal::{WalLatency, WalSyncs},
@@ -39,6 +40,8 @@ pub struct PeerMetrics {
     pub receiving: BTreeSet<MemberId>,
     /// The revision of its last compaction, or 0.
     pub compacted: u64,
+    /// Its heap.
+    pub heap: Option<HeapUsage>,
     /// The syncs of the WAL.
     pub wal: Option<WalSyncs>,
 }

@@ -445,7 +445,7 @@ reasons! {
     Normal AnotherDefragFirst,
     /// The operator has disarmed the NOSPACE alarm, because every database has room again.
     Normal SpaceFreed,
-    /// A database was near its quota, so the operator has [compacted the oldest history](space.md#compaction).
+    /// History neared the quota, the volume size or the memory limit, so the operator has [compacted its oldest part](space.md#compaction).
     Normal HistoryCompacted,
 
     // Schedules of snapshots and defragmentations.
@@ -546,7 +546,8 @@ reasons! {
     /// Put the PVCs back, and the operator adopts them. Or [restore a backup](restore.md#restore-in-place) with `kubectl etcd restore
     /// <cluster> --in-place --skip-snapshot`, which loses all writes since the backup.
     Warning AllMembersLost,
-    /// Reconciliation is paused, so no member is repaired and no edit is applied. The operator only renews certificates.
+    /// Reconciliation is paused, so no member is repaired and no edit is applied. The operator only renews certificates
+    /// and compacts history.
     ///
     /// Run `kubectl etcd resume <cluster>`, which removes the annotation reconcile-paused.
     Normal ReconcilePaused,

@@ -68,8 +68,10 @@ pub struct ClusterView {
     pub blueprint: Blueprint,
     /// Whether the spec has `options.quotaBackendBytes`.
     pub has_quota: bool,
-    /// Whether the spec has `options.autoCompactionRetention`.
-    pub has_retention: bool,
+    /// Whether `options.autoCompactionRetention` is zero, so that neither etcd nor the operator compacts.
+    pub never_compacts: bool,
+    /// `resources.limits.memory` in bytes.
+    pub memory_limit: Option<u64>,
     /// `updateStrategy.minReadySeconds`.
     pub min_ready: Duration,
     /// `updateStrategy.pendingTimeoutSeconds`.
@@ -388,6 +390,8 @@ pub struct PodView {
     pub data_dir: Option<String>,
     /// The quota in the Pod's arguments. None if they do not show it.
     pub quota: Option<u64>,
+    /// The memory limit of etcd's container in bytes. Admission may have set it.
+    pub memory_limit: Option<u64>,
     /// The generation of the EtcdMember that the Pod was created from. 0 if that is not recorded.
     pub made_from: u64,
     /// Whether it is known to have the settings in its member's spec, as it has again after an edit is taken back.

@@ -89,5 +89,12 @@ pub fn to_read_links(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts>
 /// status shows its name and size, and its end starts an election.
 pub fn to_monitor(s: &ClusterSituation) -> Option<&MemberFacts> {
     let stays = |m: &MemberFacts| !m.defragmenting && m.pod.present().is_some_and(|pod| !pod.deleting);
-    s.voters().filter(|m| s.is_formed() && m.probe.serves() && stays(m)).min_by_key(|m| !s.is_leader(m))
+    // Another member at a voter's address would fail every call.
+    let is_itself = |m: &MemberFacts| {
+        m.probe.status().is_some_and(|status| {
+            Some(status.cluster_id) == s.cluster.recorded.cluster_id
+                && m.member.recorded.member_id.is_none_or(|id| id == status.member_id)
+        })
+    };
+    s.voters().filter(|m| m.probe.serves() && is_itself(m) && stays(m)).min_by_key(|m| !s.is_leader(m))
 }

@@ -4,13 +4,20 @@
 //! then measures. The round ends when there is room again, or when only the newest writes are left. The next round needs new
 //! growth, so a database that is full of live keys causes no loop.
 
+mod heap;
+mod snapshot;
+
 use std::time::Duration;
 
+use self::{
+    heap::{HEAP_PER_BYTE, Heap},
+    snapshot::SnapshotGrowth,
+};
 use crate::{
     backoff::Backoff,
     cluster::RESYNC_INTERVAL,
     etcd::{Alarm, Compacted, MemberStatus},
-    history::{Compaction, History},
+    history::{Compaction, HeapUsage, History},
     ids::{ClusterId, MemberId},
     time::Time,
     topics::{maintenance::compaction::Limits, rollout::budget::is_near},
@@ -41,6 +48,12 @@ pub enum CompactionStep {
     AskRecorders,
     /// Compact the history before this revision.
     Compact(u64),
+    /// Read the size of the sampled member's heap.
+    MeasureHeap,
+    /// Read the bytes in use of every voter.
+    MeasureVoters,
+    /// Make the running snapshot start over. It has no result.
+    InterruptSnapshot,
 }
 
 /// The part of a member's Status that counts here.
@@ -61,6 +74,7 @@ struct Sample {
 struct Pending {
     revision: u64,
     ends_round: bool,
+    is_for_heap: bool,
 }
 
 /// Decides on one member's samples. All members hold the same revisions.
@@ -83,6 +97,8 @@ pub struct Compactor {
     freed: u64,
     /// The bytes in use that the present round aims at.
     goal: Option<u64>,
+    heap: Heap,
+    snapshot: SnapshotGrowth,
     pending: Option<Pending>,
     recorded: Recorded,
     is_asking: bool,
@@ -104,6 +120,9 @@ impl Compactor {
         let sizes = |limits: Option<Limits>| limits.map(|limits| (limits.quota, limits.curable));
         if sizes(limits) != sizes(self.limits) {
             self.goal = None;
+        }
+        if limits.is_some_and(|limits| !limits.has_snapshot) {
+            self.snapshot = SnapshotGrowth::default();
         }
         self.limits = limits;
         // During the alarm no write causes a sample, and neither does a defragmentation.
@@ -146,6 +165,7 @@ impl Compactor {
         if self.sample.is_some_and(|last| last.cluster != sample.cluster) {
             *self = Self { limits: self.limits, ..Self::default() };
         }
+        let shrunk = self.sample.map_or(0, |last| last.in_use.saturating_sub(sample.in_use));
         let grown = match self.sample.replace(sample) {
             None => sample.in_use,
             Some(last) => {
@@ -159,7 +179,9 @@ impl Compactor {
                 measured.unwrap_or_else(|| self.history.bytes_of_next(revisions).min(sample.in_use))
             }
         };
-        self.history.record(sample.revision, grown, limits.quota / 32);
+        let smallest = limits.heap.map_or(limits.quota, |heap| limits.quota.min(heap / HEAP_PER_BYTE));
+        self.history.record(sample.revision, grown, smallest / 32);
+        self.heap.record_change(grown.saturating_add(shrunk));
         for gone in [limits.compacted, self.compacted].into_iter().filter(|gone| *gone <= sample.revision) {
             self.history.was_compacted(gone);
         }
@@ -194,9 +216,43 @@ impl Compactor {
     /// The next call. The caller reports its result.
     pub fn next(&mut self, now: Time) -> Option<CompactionStep> {
         let (limits, sample) = (self.limits?, self.sample?);
+        if limits.has_snapshot && !sample.is_full {
+            if self.snapshot.take_overflow(limits.quota, self.rate) {
+                return Some(CompactionStep::InterruptSnapshot);
+            } else if self.snapshot.start_measuring(sample.revision) {
+                return Some(CompactionStep::MeasureVoters);
+            }
+        }
         if self.pending.is_some() || now < self.not_before {
             return None;
         }
+        self.next_for_size(limits, sample, now).or_else(|| self.next_for_heap(limits, sample, now))
+    }
+
+    fn next_for_heap(&mut self, limits: Limits, sample: Sample, now: Time) -> Option<CompactionStep> {
+        let limit = limits.heap.filter(|_| !sample.is_full)?;
+        if self.heap.start_measuring(limit) {
+            return Some(CompactionStep::MeasureHeap);
+        }
+        let mut revision = self.heap.revision_to_compact(limit, &self.history, sample.revision)?;
+        if !self.heap.is_critical(limit) {
+            if now >= self.ask_after {
+                return self.ask_recorders();
+            }
+            revision = revision.min(self.recorders_allow(limits));
+            if revision < self.history.revision_freeing(self.history.bytes() / 4) {
+                return None;
+            }
+        }
+        self.pending = Some(Pending { revision, ends_round: false, is_for_heap: true });
+        Some(CompactionStep::Compact(revision))
+    }
+
+    fn ask_recorders(&mut self) -> Option<CompactionStep> {
+        (!std::mem::replace(&mut self.is_asking, true)).then_some(CompactionStep::AskRecorders)
+    }
+
+    fn next_for_size(&mut self, limits: Limits, sample: Sample, now: Time) -> Option<CompactionStep> {
         let (quota, in_use, threshold) = (limits.quota, sample.in_use, self.threshold(limits, sample));
         // A round that is close to its goal would only chase the writes.
         if in_use <= self.goal.map_or(threshold, |goal| threshold.min(goal + quota / 10)) {
@@ -221,7 +277,7 @@ impl Compactor {
         let critical = if sample.is_full { limits.curable } else { threshold.midpoint(quota) };
         let cannot_wait = in_use > critical && !sample.is_full;
         if now >= self.ask_after && !cannot_wait {
-            return (!std::mem::replace(&mut self.is_asking, true)).then_some(CompactionStep::AskRecorders);
+            return self.ask_recorders();
         }
         let mut revision = wanted.min(self.recorders_allow(limits));
         if in_use > critical {
@@ -234,7 +290,8 @@ impl Compactor {
             return None;
         }
         let is_unmeasurable = limits.has_snapshot && !sample.is_full;
-        self.pending = Some(Pending { revision, ends_round: revision == newest || is_unmeasurable });
+        let ends_round = revision == newest || is_unmeasurable;
+        self.pending = Some(Pending { revision, ends_round, is_for_heap: false });
         Some(CompactionStep::Compact(revision))
     }
 
@@ -260,9 +317,19 @@ impl Compactor {
         (self.recorded, self.is_asking, self.ask_after) = (recorded, false, now + ANSWER_TTL);
     }
 
+    /// Records the answer to [`CompactionStep::MeasureHeap`], or None if the call has failed.
+    pub fn on_heap(&mut self, usage: Option<HeapUsage>) {
+        self.heap.record(usage, &self.history);
+    }
+
+    /// Records the largest answer to [`CompactionStep::MeasureVoters`], if there is one.
+    pub fn on_voters(&mut self, in_use: Option<u64>) {
+        self.snapshot.record(in_use);
+    }
+
     /// Records the result of [`CompactionStep::Compact`], or None if the call has failed.
     pub fn on_compacted(&mut self, result: Option<&Compacted>, now: Time) {
-        let Some(Pending { revision, ends_round }) = self.pending.take() else { return };
+        let Some(Pending { revision, ends_round, is_for_heap }) = self.pending.take() else { return };
         let Some(Compacted { is_new, status }) = result else {
             let backoff =
                 self.backoff.get_or_insert_with(|| Backoff::new(Duration::from_millis(200), RESYNC_INTERVAL));
@@ -280,6 +347,9 @@ impl Compactor {
             self.history.compact(revision);
         } else {
             self.history.was_compacted(revision);
+        }
+        if is_for_heap && *is_new {
+            self.heap.record_compaction();
         }
         if ends_round {
             self.end_round(status.db_size_in_use, self.limits.is_some_and(|limits| !limits.has_snapshot));

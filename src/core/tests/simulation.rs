@@ -83,10 +83,15 @@ fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
 }
 
 #[test]
-fn history_is_compacted_only_near_the_quota_and_never_leaves_a_cluster_full() {
+fn history_is_compacted_only_near_its_budget_and_fills_neither_quota_nor_memory() {
     let family = Family { first: HISTORY.start, one_in: 10, enough: 500, percent_converging: 80 };
-    let compactions = ["in time", "under the alarm", "passes the recorder", "fails"];
-    family.passes(&hits(&[("compaction", &compactions), ("defrag", &["the alarm is disarmed"])]));
+    let compactions = ["in time", "under the alarm", "passes the recorder", "fails", "for memory"];
+    let states = ["while paused", "beside a rollback", "with a voter down"];
+    family.passes(&hits(&[
+        ("compaction", &compactions),
+        ("compaction", &states),
+        ("defrag", &["the alarm is disarmed"]),
+    ]));
 }
 
 #[test]
@@ -141,6 +146,8 @@ fn voters_end_on_nodes_of_their_own_and_only_a_deleted_node_costs_a_member() {
         "a Node registers again",
         "a Node stays not Ready",
         "one node",
+        "all nodes are replaced without a spare",
+        "a voter that a drain has evicted is replaced",
     ];
     family.passes(&hits(&[("nodes", &expected)]));
 }

@@ -114,7 +114,7 @@ fn paused(s: &ClusterSituation) -> Option<Halt<'_>> {
 }
 
 fn paused_message(s: &ClusterSituation) -> String {
-    let message = "reconciliation is paused by the annotation reconcile-paused. The operator only renews certificates. Remove the annotation to continue";
+    let message = "reconciliation is paused by the annotation reconcile-paused. The operator only renews certificates and compacts history. Remove the annotation to continue";
     let is_new = s.is_formed() && s.cluster.recorded.drift.is_none();
     let migration =
         if is_new { ". If etcd-migrate has set it, let that finish or run it again instead" } else { "" };

@@ -48,8 +48,7 @@ impl Kubernetes {
         let pods = self.0.stores.owned_by::<Pod>(&*snapshot);
         let Some(pod) = pods.first() else { return Ok(Outcome::Outdated) };
         self.0.writer.delete::<Pod>(Failpoint::DeletePod, &Target::of(&**pod)?).await?;
-        let message =
-            "the snapshot starts over, because it kept etcd from freeing space during the NOSPACE alarm";
+        let message = "the snapshot starts over, because it kept a full database from reusing its free pages";
         self.0.events.publish(&*snapshot, Reason::SnapshotRetried, message.to_owned());
         Ok(Outcome::Done)
     }

@@ -13,7 +13,7 @@ use k8s_openapi::{
     api::{
         core::v1::{
             Container, ContainerStatus, PersistentVolumeClaim, PersistentVolumeClaimSpec,
-            PersistentVolumeClaimStatus, Pod, PodSpec, PodStatus, Service, Volume,
+            PersistentVolumeClaimStatus, Pod, PodSpec, PodStatus, ResourceRequirements, Service, Volume,
         },
         policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus},
     },
@@ -171,7 +171,7 @@ impl Watched for PersistentVolumeClaim {
 
 impl Watched for Pod {
     fn prune(&mut self) {
-        // Keeps only what messages name, the location of etcd's data, and its quota.
+        // Keeps only what messages name, the location of etcd's data, its quota and its memory limit.
         let named = |containers: Vec<Container>| {
             let kept = containers.into_iter().filter(|c| names::is_own_container(&c.name));
             kept.map(|c| {
@@ -181,7 +181,11 @@ impl Watched for Pod {
                     .flatten()
                     .filter(|arg| [DATA_DIR_FLAG, QUOTA_FLAG].iter().any(|flag| arg.starts_with(flag)));
                 let args: Vec<String> = args.collect();
+                let limit = c.resources.and_then(|resources| resources.limits?.remove_entry("memory"));
                 Container {
+                    resources: (limit.filter(|_| c.name == names::CONTAINER)).map(|limit| {
+                        ResourceRequirements { limits: Some([limit].into()), ..Default::default() }
+                    }),
                     name: c.name,
                     image: c.image,
                     volume_mounts: c.volume_mounts.filter(|_| !args.is_empty()),

@@ -2,7 +2,7 @@
 
 use etcd_operator_api::{
     DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, Evacuation, MtlsRemovalStatus, ObservedClusterSpec,
-    StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, labels, names, pods,
+    StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, go_duration, labels, names, pods,
 };
 use etcd_operator_core::{
     certificates::TlsView,
@@ -17,7 +17,7 @@ use etcd_operator_core::{
     view::{ClusterView, JoinInstruction, MemberView, PodFailure, PodView, PvcView, Restore},
 };
 use k8s_openapi::{
-    api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus},
+    api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus, ResourceRequirements},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1},
 };
 use kube::ResourceExt;
@@ -69,11 +69,10 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         replicas: usize::try_from(object.spec.replicas).unwrap_or_default(),
         blueprint,
         has_quota: object.spec.options.as_ref().is_some_and(|options| options.quota_backend_bytes.is_some()),
-        has_retention: object
-            .spec
-            .options
-            .as_ref()
-            .is_some_and(|options| options.auto_compaction_retention.is_some()),
+        never_compacts: (object.spec.options.as_ref())
+            .and_then(|options| options.auto_compaction_retention.as_deref())
+            .is_some_and(is_zero_retention),
+        memory_limit: memory_limit(object.spec.resources.as_ref()),
         min_ready: UpdateStrategy::min_ready(object.spec.update_strategy.as_ref()),
         pending_timeout: UpdateStrategy::pending_timeout(object.spec.update_strategy.as_ref()),
         auto_leader_transfer: object.spec.auto_leader_transfer.unwrap_or(true),
@@ -110,6 +109,17 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),
     }
+}
+
+/// etcd takes a zero in any unit for "off".
+fn is_zero_retention(text: &str) -> bool {
+    text.parse::<i64>() == Ok(0) || go_duration(text).is_some_and(|retention| retention.is_zero())
+}
+
+/// None for a limit of zero, which the kubelet does not enforce.
+fn memory_limit(resources: Option<&ResourceRequirements>) -> Option<u64> {
+    let limit = bytes(resources?.limits.as_ref()?.get("memory")?)?;
+    u64::try_from(limit).ok().filter(|limit| *limit > 0)
 }
 
 fn was_scaled_to_zero(object: &EtcdCluster) -> bool {
@@ -365,6 +375,9 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         last_exit: container.and_then(last_exit),
         data_dir: resources::data_dir(object),
         quota: resources::flags::quota(object),
+        memory_limit: (object.spec.iter().flat_map(|spec| &spec.containers))
+            .find(|c| c.name == names::CONTAINER)
+            .and_then(|c| memory_limit(c.resources.as_ref())),
         is_recovery,
         has_rewritten: if recovers_with_agent {
             helper_pod::succeeded(object) && !recovery::is_outdated(object)

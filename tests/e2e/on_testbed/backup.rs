@@ -65,8 +65,7 @@ mod smoke {
         let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
         let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
 
-        scene.cluster("db", 3).await;
-        let db = converged(&scene, "db", 3, LIMIT).await;
+        let db = scene.aged_cluster("db", 3).await;
         let lease = etcd::ask(&scene, "db", &["lease", "grant", "3600"]).await.unwrap()["ID"].to_string();
         let lease = format!("--lease={:x}", lease.parse::<i64>().unwrap());
         for n in 0..20 {

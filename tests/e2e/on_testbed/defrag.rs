@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use etcd_client::{Txn, TxnOp};
+use etcd_client::{DeleteOptions, Txn, TxnOp};
 use etcd_operator_api::{
     DefragOutcome, DefragPhase, EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdDefragStatus, MemberRole,
-    conditions,
+    conditions, labels,
 };
 use etcd_operator_testbed::{eventually, object};
 use k8s_openapi::api::core::v1::Pod;
@@ -136,6 +136,53 @@ async fn a_cluster_full_of_history_cures_itself_without_a_retention_and_then_tak
         assert!(said[0]["Status"]["dbSize"].as_i64().unwrap() < 4 << 20, "{said}");
     }
     scene.already_all("no member was restarted or replaced", |pods| uids(pods) == before).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn keys_that_come_and_go_get_no_member_killed_and_large_values_keep_their_history() {
+    let scene = Scene::new("heap").await;
+    let resources = json!({"requests": {"memory": "128Mi"}, "limits": {"memory": "128Mi"}});
+    let resources = serde_json::from_value(resources).unwrap();
+    scene.create(&spec::cluster_with("db", 1, |spec| spec.resources = Some(resources))).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    let mut client = bulk::client(&scene, "db").await.unwrap();
+    // As small keys, these 30 MB would fill the limit. etcd keeps at least 5,000 raft entries in its heap.
+    let first = client.put("one", "first", None).await.unwrap().header().unwrap().revision();
+    for _ in 0..15_000 {
+        client.put("one", vec![b'x'; 1_500], None).await.unwrap();
+    }
+    let options = etcd_client::GetOptions::new().with_revision(first);
+    client.get("one", Some(options)).await.expect("the history has room");
+
+    // Their index entries would take 300 MB.
+    for batch in 0..4_800 {
+        let put = |key| TxnOp::put(format!("k/{batch}/{key}"), "v", None);
+        client.txn(Txn::new().and_then(Vec::from_iter((0..128).map(put)))).await.unwrap();
+        client.delete("k/", Some(DeleteOptions::new().with_prefix())).await.unwrap();
+    }
+    let has_restarted = |pod: &Pod| json!(pod.status)["containerStatuses"][0]["restartCount"] != 0;
+    scene.already_all("etcd has not restarted", |pods| !pods.iter().any(has_restarted)).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn history_fills_no_cluster_that_has_a_long_retention_or_is_paused() {
+    let scene = Scene::new("retention").await;
+    let options = json!({"quotaBackendBytes": 32 << 20, "autoCompactionRetention": "1h"});
+    scene
+        .create(&spec::cluster_with("db", 1, |spec| spec.options = serde_json::from_value(options).ok()))
+        .await;
+    converged(&scene, "db", 1, LIMIT).await;
+    let mut client = bulk::client(&scene, "db").await.unwrap();
+    for is_paused in [false, true] {
+        scene.annotate("db", labels::RECONCILE_PAUSED, is_paused.then_some("true")).await;
+        // Two quotas.
+        for _ in 0..640 {
+            client.put("one", vec![b'x'; 100_000], None).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(40)).await;
+        }
+    }
     scene.finish().await;
 }
 

@@ -104,8 +104,7 @@ fn writes(scene: &Scene, resource: &str) -> usize {
 #[tokio::test]
 async fn a_service_edited_by_hand_is_put_right_once() {
     let scene = Scene::new("edit").await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     let services = scene.api::<Service>();
     let default = PatchParams::default();
     let before = writes(&scene, "services");
@@ -141,8 +140,7 @@ async fn a_service_edited_by_hand_is_put_right_once() {
 #[tokio::test]
 async fn labels_stripped_by_hand_come_back_and_nothing_is_made_a_second_time() {
     let scene = Scene::new("strip").await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     scene.already_count([1, 1, 1, 2]).await;
     let member = scene.members().await.remove(0).name_any();
     let strip = json!({"metadata": {"labels": {labels::MANAGED_BY: null, labels::CLUSTER: null}}});
@@ -249,8 +247,7 @@ async fn a_name_used_again_before_the_old_objects_are_gone_gives_a_cluster_of_it
 #[tokio::test]
 async fn members_that_all_came_back_under_new_addresses_are_found_again() {
     let mut scene = Scene::new("moved").await;
-    scene.cluster("db", 3).await;
-    let before = converged(&scene, "db", 3, LIMIT).await;
+    let before = scene.aged_cluster("db", 3).await;
     let writer = Writer::start(&scene, "db").await;
     let old: Vec<_> = etcd::endpoints(&scene, "db", false).await.into_values().collect();
     scene.stop().await;
@@ -284,8 +281,7 @@ async fn members_that_all_came_back_under_new_addresses_are_found_again() {
 #[tokio::test]
 async fn a_cluster_without_quorum_says_so_within_seconds_and_comes_back_by_itself() {
     let scene = Scene::new("quorum").await;
-    scene.cluster("db", 3).await;
-    let before = converged(&scene, "db", 3, LIMIT).await;
+    let before = scene.aged_cluster("db", 3).await;
     let uids = |all: &[EtcdMember]| all.iter().map(ResourceExt::uid).collect::<BTreeSet<_>>();
     let members = uids(&scene.members().await);
     let writer = Writer::start(&scene, "db").await;
@@ -335,8 +331,7 @@ mod slow {
     #[tokio::test]
     async fn a_cluster_whose_members_all_stopped_answering_is_called_unreachable_within_seconds() {
         let scene = Scene::new("still").await;
-        scene.cluster("db", 1).await;
-        converged(&scene, "db", 1, LIMIT).await;
+        scene.aged_cluster("db", 1).await;
         let member = scene.members().await.remove(0).name_any();
         let frozen = Frozen::all(&[member]);
         wait_unreachable(&scene, "db", |_| true).await;

@@ -44,8 +44,7 @@ pub(crate) async fn counted(scene: &Scene, floor: i32, expected: i32, allowed: i
 #[tokio::test]
 async fn the_only_member_is_not_evicted_and_the_condition_says_what_to_do() {
     let scene = Scene::new("single").await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     counted(&scene, 1, 1, 0).await;
     wait_condition(
         &scene,
@@ -64,8 +63,7 @@ async fn the_only_member_is_not_evicted_and_the_condition_says_what_to_do() {
 async fn a_second_pdb_is_named_as_the_reason_why_a_restart_waits() {
     let mut scene = Scene::new("two-pdbs").await;
     scene.expect_refusals();
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
+    scene.aged_cluster("db", 3).await;
     counted(&scene, 2, 3, 1).await;
     let second = json!({"metadata": {"name": "all"}, "spec": {"minAvailable": 1, "selector": {}}});
     let budgets = scene.api::<PodDisruptionBudget>();
@@ -103,8 +101,7 @@ mod smoke {
     #[tokio::test]
     async fn the_disruption_controller_counts_three_voters_and_lets_one_go_also_after_an_edit() {
         let scene = Scene::new("budget").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         counted(&scene, 2, 3, 1).await;
         wait_condition(&scene, "db", [conditions::DISRUPTIONS_ALLOWED, "True", "BudgetLeavesQuorum", ""])
             .await;
@@ -129,8 +126,7 @@ mod slow {
     #[tokio::test]
     async fn a_voter_is_labelled_after_the_floor_rose_and_the_floor_falls_after_one_has_lost_its_label() {
         let scene = Scene::new("order").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let pods = History::<Pod>::start(scene.api()).await;
         let budgets = History::<PodDisruptionBudget>::start(scene.api()).await;
         let old = identities(&scene).await;

@@ -112,8 +112,7 @@ async fn an_operator_that_ends_at_each_point_of_a_join_adds_one_voter_and_nothin
     let mut scene = Scene::without_operator("join").await;
     let made = Made::record(&scene).await;
     scene.start(&[]).await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     scene.stop().await;
     scene.scale("db", 2).await;
     run(&mut scene, &points(&JOIN), "db", 2).await;
@@ -128,8 +127,7 @@ async fn an_operator_that_ends_at_each_point_of_a_roll_restarts_each_member_once
     let mut scene = Scene::without_operator("roll").await;
     let made = Made::record(&scene).await;
     scene.start(&[]).await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
+    scene.aged_cluster("db", 3).await;
     scene.stop().await;
     scene.edit("db", json!({"spec": {"resources": {"requests": {"cpu": "70m"}}}})).await;
     run(&mut scene, &points(&ROLL), "db", 3).await;
@@ -149,8 +147,7 @@ mod slow {
         let mut scene = Scene::without_operator("leave").await;
         let made = Made::record(&scene).await;
         scene.start(&[]).await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         scene.stop().await;
         // The leader is sent away by hand, and one of the other two is one too many.
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();

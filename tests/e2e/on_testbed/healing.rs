@@ -46,8 +46,7 @@ pub(crate) async fn replaced(scene: &Scene, name: &str, n: usize, since: Instant
 #[tokio::test]
 async fn a_member_whose_data_directory_was_emptied_is_replaced_the_first_one_as_well() {
     let scene = Scene::new("wipe").await;
-    scene.cluster("db", 3).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+    let id = scene.aged_cluster("db", 3).await.status_or_default().cluster_id;
     let writer = Writer::start(&scene, "db").await;
     let clusters = scene.history().await;
     let first = scene.members().await.into_iter().find(|m| m.spec.bootstrap).expect("the seed").name_any();
@@ -111,8 +110,7 @@ mod slow {
     #[tokio::test]
     async fn a_member_whose_volume_was_deleted_under_it_serves_until_its_replacement_votes() {
         let scene = Scene::new("pvc").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let writer = Writer::start(&scene, "db").await;
         let clusters = scene.history().await;
         let pods = History::<Pod>::start(scene.api()).await;
@@ -140,8 +138,7 @@ mod slow {
     #[tokio::test]
     async fn a_member_that_somebody_removed_from_etcd_is_replaced() {
         let scene = Scene::new("removed").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let writer = Writer::start(&scene, "db").await;
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
         let ids = identities(&scene).await;
@@ -163,8 +160,7 @@ mod slow {
     #[tokio::test]
     async fn two_emptied_members_of_three_are_told_and_nobody_is_removed() {
         let scene = Scene::new("both").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let before = identities(&scene).await;
         let victims: Vec<String> = before.keys().take(2).cloned().collect();
         data_dir::wipe_all(&victims);
@@ -198,8 +194,7 @@ mod slow {
     #[tokio::test]
     async fn a_member_that_serves_again_after_each_of_six_ends_is_never_replaced() {
         let scene = Scene::new("often").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let before = identities(&scene).await;
         let writer = Writer::start(&scene, "db").await;
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();

@@ -60,8 +60,7 @@ async fn lose(scene: &Scene, name: &str, uid: &str, how: Loss) {
 #[tokio::test]
 async fn a_pod_lost_in_any_way_comes_back_as_the_same_member_on_the_same_volume() {
     let scene = Scene::new("pods").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
+    scene.aged_cluster("db", 3).await;
     let writer = Writer::start(&scene, "db").await;
     let members = identities(&scene).await;
     let ways = [Loss::Deleted, Loss::Evicted, Loss::Failed, Loss::Succeeded];
@@ -98,8 +97,7 @@ async fn a_pod_lost_in_any_way_comes_back_as_the_same_member_on_the_same_volume(
 #[tokio::test]
 async fn a_member_never_starts_on_another_volume_of_the_same_name() {
     let mut scene = Scene::new("vol").await;
-    scene.cluster("db", 1).await;
-    let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+    let id = scene.aged_cluster("db", 1).await.status_or_default().cluster_id;
     let mut members = identities(&scene).await;
     let (member, identity) = members.pop_first().unwrap();
     let (volumes, name) = (scene.api::<PersistentVolumeClaim>(), names::pvc(&member));
@@ -137,8 +135,7 @@ async fn a_member_never_starts_on_another_volume_of_the_same_name() {
 async fn the_last_volume_is_kept_while_nothing_can_take_its_place() {
     let mut scene = Scene::new("last").await;
     scene.expect_refusals();
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     let writer = Writer::start(&scene, "db").await;
     let old = identities(&scene).await;
     // No further Pod is let in.
@@ -168,8 +165,7 @@ mod slow {
     #[tokio::test]
     async fn all_members_deleted_at_once_are_replaced_one_by_one_and_the_condition_says_so() {
         let scene = Scene::new("sweep").await;
-        scene.cluster("db", 3).await;
-        let before = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let before = scene.aged_cluster("db", 3).await.status_or_default().cluster_id;
         let writer = Writer::start(&scene, "db").await;
         let old = identities(&scene).await;
         let clusters = scene.history().await;

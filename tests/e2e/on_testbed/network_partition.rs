@@ -79,8 +79,7 @@ mod slow {
         let mut scene = Scene::without_operator("silent").await;
         let link = ApiRelay::open(&scene.testbed, scene.namespace.name(), 4).await;
         scene.start(&[link.variable()]).await;
-        scene.cluster("db", 1).await;
-        converged(&scene, "db", 1, LIMIT).await;
+        scene.aged_cluster("db", 1).await;
         link.silence();
         scene.scale("db", 2).await;
         // A watch is given up after a minute. The next one may go to the same API server once more, over a connection that was idle.

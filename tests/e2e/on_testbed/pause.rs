@@ -70,8 +70,7 @@ async fn members(scene: &Scene, n: usize) {
 #[tokio::test]
 async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
     let scene = Scene::new("pause").await;
-    scene.cluster("db", 3).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+    let id = scene.aged_cluster("db", 3).await.status_or_default().cluster_id;
     let before = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
     eventually("100 keys", LIMIT, async || {
@@ -108,8 +107,7 @@ async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
 #[tokio::test]
 async fn a_cluster_that_loses_one_of_three_volumes_while_paused_has_every_key_and_replaces_that_member() {
     let scene = Scene::new("lose").await;
-    scene.cluster("db", 3).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+    let id = scene.aged_cluster("db", 3).await.status_or_default().cluster_id;
     let writer = Writer::start(&scene, "db").await;
     scene.scale("db", 0).await;
     let mut members = paused(&scene).await;
@@ -136,8 +134,7 @@ mod smoke {
     #[tokio::test]
     async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwhile() {
         let scene = Scene::new("half").await;
-        scene.cluster("db", 1).await;
-        let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+        let id = scene.aged_cluster("db", 1).await.status_or_default().cluster_id;
         let writer = Writer::start(&scene, "db").await;
         scene.scale("db", 3).await;
         members(&scene, 3).await;
@@ -172,8 +169,7 @@ mod slow {
     #[tokio::test]
     async fn a_cluster_that_is_woken_for_one_and_paused_again_still_grows_to_five() {
         let scene = Scene::new("nap").await;
-        scene.cluster("db", 1).await;
-        converged(&scene, "db", 1, LIMIT).await;
+        scene.aged_cluster("db", 1).await;
         let writer = Writer::start(&scene, "db").await;
         scene.scale("db", 0).await;
         let slept = paused(&scene).await;
@@ -213,8 +209,7 @@ mod slow {
     #[tokio::test]
     async fn a_volume_that_is_deleted_while_its_member_sleeps_is_told_and_nothing_starts_over_it() {
         let scene = Scene::new("gone").await;
-        scene.cluster("db", 1).await;
-        let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+        let id = scene.aged_cluster("db", 1).await.status_or_default().cluster_id;
         scene.scale("db", 0).await;
         let (name, _) = paused(&scene).await.pop_first().unwrap();
         let pods = History::<Pod>::start(scene.api()).await;
@@ -243,8 +238,7 @@ mod slow {
     #[tokio::test]
     async fn an_operator_told_to_keep_its_hands_off_changes_nothing_and_its_status_stays_true() {
         let scene = Scene::new("hands").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let writer = Writer::start(&scene, "db").await;
         scene.annotate("db", labels::RECONCILE_PAUSED, Some("true")).await;
         wait_condition(&scene, "db", [conditions::PROGRESSING, "False", "ReconcilePaused", ""]).await;

@@ -21,8 +21,7 @@ async fn places(scene: &Scene) -> (BTreeSet<String>, BTreeSet<String>) {
 #[tokio::test]
 async fn three_members_have_a_node_and_a_zone_each_also_after_five_had_to_share() {
     let scene = Scene::new("spread").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
+    scene.aged_cluster("db", 3).await;
     let (nodes, zones) = places(&scene).await;
     assert_eq!((nodes.len(), zones.len()), (3, 3), "{nodes:?} {zones:?}");
     let writer = Writer::start(&scene, "db").await;
@@ -44,8 +43,7 @@ mod slow {
     #[tokio::test]
     async fn each_successor_takes_the_zone_of_the_member_that_it_replaces() {
         let scene = Scene::new("vacated").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         for _ in 0..3 {
             let member =
                 scene.members().await.into_iter().max_by_key(EtcdMember::creation_timestamp).unwrap();

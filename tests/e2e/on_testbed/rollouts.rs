@@ -54,8 +54,7 @@ async fn all_metadata(scene: &Scene) -> Vec<ObjectMeta> {
 #[tokio::test]
 async fn labels_and_annotations_reach_every_object_in_place_and_go_when_the_spec_has_them_no_more() {
     let scene = Scene::new("meta").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
+    scene.aged_cluster("db", 3).await;
     let roll = Rollout::watch(&scene).await;
     let more = json!({"labels": {"team": "blue"}, "annotations": {"example.com/owner": "ann"}});
     scene.edit("db", json!({"spec": {"additionalMetadata": more}})).await;
@@ -154,8 +153,7 @@ async fn what_an_admission_policy_does_to_pods_is_no_reason_to_restart_them() {
     let limits = Mutation::set(&scene.testbed, scene.namespace.name(), LIMITS).await;
     eventually("the policy is in force", LIMIT, async || is_limited(&scene).await).await.unwrap();
     scene.start(&[SAME]).await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     let roll = Rollout::watch(&scene).await;
     // Neither over time nor after a restart.
     scene.operator().kill().await.unwrap();
@@ -179,8 +177,7 @@ mod smoke {
     #[tokio::test]
     async fn changed_resources_reach_every_member_one_by_one_and_the_leader_last() {
         let scene = Scene::new("roll").await;
-        scene.cluster("db", 3).await;
-        let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let id = scene.aged_cluster("db", 3).await.status_or_default().cluster_id;
         let members = identities(&scene).await;
         let writer = Writer::start(&scene, "db").await;
         let roll = Rollout::watch(&scene).await;
@@ -211,8 +208,7 @@ mod slow {
      {
         let mut scene = Scene::without_operator("again").await;
         scene.start(&[SAME]).await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let members = identities(&scene).await;
         let writer = Writer::start(&scene, "db").await;
         let roll = Rollout::watch(&scene).await;
@@ -245,8 +241,7 @@ mod slow {
     async fn an_operator_killed_in_the_middle_of_a_roll_ends_it_and_restarts_nobody_twice() {
         let mut scene = Scene::without_operator("kill").await;
         scene.start(&[SAME]).await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let members = identities(&scene).await;
         let writer = Writer::start(&scene, "db").await;
         let roll = Rollout::watch(&scene).await;
@@ -276,8 +271,7 @@ mod slow {
     async fn with_on_delete_only_who_is_deleted_takes_up_the_new_spec_and_the_others_when_restarts_are_allowed_again()
      {
         let scene = Scene::new("ondelete").await;
-        scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        scene.aged_cluster("db", 3).await;
         let old = requests(&scene).await;
         let roll = Rollout::watch(&scene).await;
         scene.edit("db", json!({"spec": {"updateStrategy": {"type": "OnDelete"}}})).await;

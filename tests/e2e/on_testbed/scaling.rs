@@ -51,8 +51,7 @@ async fn only_what_is_needed(scene: &Scene, n: usize) {
 async fn a_cluster_grows_to_five_and_shrinks_to_one_and_nothing_that_was_written_is_lost() {
     let scene = Scene::new("life").await;
     let volumes = History::<PersistentVolumeClaim>::start(scene.api()).await;
-    scene.cluster("db", 1).await;
-    let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+    let id = scene.aged_cluster("db", 1).await.status_or_default().cluster_id;
     let writer = Writer::start(&scene, "db").await;
     scene.scale("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
@@ -116,8 +115,7 @@ async fn a_size_that_no_node_can_take_is_corrected_without_a_word_to_the_voters(
 #[tokio::test]
 async fn a_leader_cut_off_from_its_peers_during_a_join_delays_it_and_comes_back() {
     let scene = Scene::new("cut").await;
-    scene.cluster("db", 3).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+    let id = scene.aged_cluster("db", 3).await.status_or_default().cluster_id;
     let before = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
     let (leader, endpoint) = etcd::leader(&scene, "db").await.unwrap();
@@ -161,8 +159,7 @@ async fn a_member_joins_although_the_kubelet_has_left_its_file_stale() {
     let mut scene = Scene::without_operator("stale").await;
     scene.load_operator_image().await;
     scene.start(&[snapshots::IMAGE]).await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     scene.edit("db", json!({"spec": {"replicas": 3}})).await;
     let waiting = eventually("a waiting Pod", LIMIT, async || {
         let pods = scene.api::<Pod>().list(&Default::default()).await.unwrap().items;
@@ -209,8 +206,7 @@ mod smoke {
     #[tokio::test]
     async fn a_leader_that_is_to_leave_hands_over_first() {
         let scene = Scene::new("lead").await;
-        scene.cluster("db", 2).await;
-        converged(&scene, "db", 2, LIMIT).await;
+        scene.aged_cluster("db", 2).await;
         let writer = Writer::start(&scene, "db").await;
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
         let id = scene.api::<EtcdMember>().get(&leader).await.unwrap().status.unwrap().member_id.unwrap();

@@ -8,7 +8,6 @@ use kube::ResourceExt as _;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
-use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene};
 
 /// The machine's own address in the testbed, which Pods reach.
@@ -47,8 +46,7 @@ mod smoke {
         let secret: Value = json!({"metadata": {"name": "s3"}, "stringData": {
         "AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET}});
         scene.api::<Secret>().create(&create, &serde_json::from_value(secret).unwrap()).await.unwrap();
-        scene.cluster("db", 1).await;
-        converged(&scene, "db", 1, LIMIT).await;
+        scene.aged_cluster("db", 1).await;
 
         let schedule = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdSnapshotSchedule",
         "metadata": {"name": "yearly"},

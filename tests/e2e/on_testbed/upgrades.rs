@@ -241,8 +241,7 @@ mod slow {
     #[tokio::test]
     async fn a_version_that_cannot_be_pulled_stops_at_the_first_member_and_is_taken_back() {
         let scene = Scene::new("nopull").await;
-        scene.cluster("db", 3).await;
-        let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let id = scene.aged_cluster("db", 3).await.status_or_default().cluster_id;
         let members = identities(&scene).await;
         let version = scene.get("db").await.spec.version;
         let writer = Writer::start(&scene, "db").await;

@@ -52,6 +52,20 @@ pub async fn free(scene: &Scene, cluster: &str) {
     .unwrap();
 }
 
+/// Leaves a cluster as it is after months: its history is compacted, and most of each database file is free pages. No key remains.
+pub async fn age(scene: &Scene, cluster: &str) {
+    assert_eq!(fill(scene, cluster, 3).await, 3, "{cluster} is full");
+    free(scene, cluster).await;
+    // etcd hashes no revision that is compacted, and counts its free pages at a commit.
+    eventually(&format!("{cluster} has history after its compaction"), LIMIT, async || {
+        let mut client = client(scene, cluster).await?;
+        client.put(PREFIX, "", None).await.map_err(|e| e.to_string())?;
+        client.delete(PREFIX, None).await.map_err(|e| e.to_string())
+    })
+    .await
+    .unwrap();
+}
+
 /// Fills a database with this quota so far that no defragmentation can end the alarm.
 pub async fn fill_up(scene: &Scene, cluster: &str, quota: i64) {
     let mut written = 0;

@@ -219,6 +219,14 @@ impl Scene {
         self.create(&spec::cluster(name, replicas)).await
     }
 
+    /// Like [`Scene::cluster`], and returns when the cluster has converged and is [aged](bulk::age).
+    pub async fn aged_cluster(&self, name: &str, replicas: u8) -> EtcdCluster {
+        self.cluster(name, replicas.into()).await;
+        let cluster = converged::converged(self, name, replicas.into(), LIMIT).await;
+        bulk::age(self, name).await;
+        cluster
+    }
+
     /// Merges `patch` into the EtcdCluster `name`.
     pub async fn edit(&self, name: &str, patch: Value) -> EtcdCluster {
         let patch = Patch::Merge(patch);

@@ -4,14 +4,15 @@ use std::{collections::VecDeque, time::Duration};
 
 use etcd_operator_core::{
     disk::{MIB, ROOMY_VOLUME},
-    etcd::{Compacted, MemberStatus},
-    history::Compaction,
+    etcd::{Compacted, MemberStatus, Probe},
+    history::{Compaction, HeapUsage},
+    memory::idle::to_monitor,
     reason::Reason,
     reconcile::{CompactionStep, Compactor, Recorded},
     situation::ClusterSituation,
     time::Time,
     topics::maintenance::{
-        compaction::{Limits, limits, sample_interval},
+        compaction::{Limits, limits},
         nospace::{NospaceStep, remedy},
     },
 };
@@ -19,10 +20,27 @@ use etcd_operator_core::{
 use crate::{fixtures::*, steps::*};
 
 const QUOTA: u64 = 204 * MIB;
-const LIMITS: Limits = Limits { quota: QUOTA, curable: QUOTA / 10 * 9, compacted: 0, has_snapshot: false };
+const LIMITS: Limits =
+    Limits { quota: QUOTA, heap: None, curable: QUOTA / 10 * 9, compacted: 0, has_snapshot: false };
+
+/// The heap that a memory limit of 256Mi leaves.
+const HEAP: u64 = 224 * MIB;
+/// Bytes of heap for 100 bytes of small keys that are created and deleted.
+const CHURN: u64 = 530;
+const WRITES_PER_COLLECTION: u64 = 100;
 
 struct Database {
     compactor: Compactor,
+    limits: Limits,
+    /// The heap without history.
+    live: HeapUsage,
+    /// The heap for 100 bytes of history. None if the metrics cannot be read.
+    heap_percent: Option<u64>,
+    /// The heap at the last garbage collection.
+    collected: u64,
+    /// The bytes in use of the member whose snapshot is read.
+    pinned: Option<u64>,
+    interruptions: u64,
     now: Time,
     next_sample: Time,
     in_use: u64,
@@ -44,6 +62,12 @@ impl Database {
         compactor.reconciled(Some(LIMITS), None, NOW);
         Self {
             compactor,
+            limits: LIMITS,
+            live: HeapUsage { bytes: 10 * MIB, live_keys: 0 },
+            heap_percent: Some(0),
+            collected: 0,
+            pinned: None,
+            interruptions: 0,
             now: NOW,
             next_sample: NOW,
             in_use: QUOTA / 100 * percent,
@@ -55,6 +79,15 @@ impl Database {
             recorded: Recorded::NotNeeded,
             compactions: Vec::new(),
         }
+    }
+
+    fn limit(&mut self, limits: Limits) {
+        self.limits = limits;
+        self.compactor.reconciled(Some(limits), None, self.now);
+    }
+
+    fn heap(&self) -> u64 {
+        self.live.bytes + self.history.iter().sum::<u64>() * self.heap_percent.unwrap_or(CHURN) / 100
     }
 
     fn revision(&self) -> u64 {
@@ -88,6 +121,14 @@ impl Database {
         while let Some(step) = self.compactor.next(self.now) {
             match step {
                 CompactionStep::AskRecorders => self.compactor.on_recorded(self.recorded, self.now),
+                CompactionStep::MeasureHeap => {
+                    let usage = self.heap_percent.map(|_| HeapUsage { bytes: self.collected, ..self.live });
+                    self.compactor.on_heap(usage);
+                }
+                CompactionStep::MeasureVoters => self.compactor.on_voters(self.pinned),
+                CompactionStep::InterruptSnapshot => {
+                    (self.pinned, self.interruptions) = (Some(self.in_use), self.interruptions + 1);
+                }
                 CompactionStep::Compact(revision) => {
                     let is_new = revision > self.compacted;
                     self.compactions.extend(is_new.then(|| self.percent()));
@@ -96,7 +137,7 @@ impl Database {
                 }
             }
         }
-        self.next_sample = self.now + sample_interval(QUOTA, self.in_use);
+        self.next_sample = self.now + self.limits.budget().sample_interval(self.in_use);
     }
 
     /// Writes that the operator does not see.
@@ -114,6 +155,12 @@ impl Database {
             assert!(self.file < QUOTA, "write {n} is refused");
             self.history.push_back(if rewrites { bytes } else { 0 });
             self.in_use += bytes;
+            self.pinned.iter_mut().for_each(|pinned| *pinned += bytes);
+            assert!(self.pinned < Some(QUOTA), "write {n} is refused because of the snapshot");
+            if let Some(limit) = self.limits.heap.filter(|_| n % WRITES_PER_COLLECTION == 0) {
+                self.collected = self.heap();
+                assert!(self.collected < limit, "etcd is killed at write {n}");
+            }
             self.now = start + Duration::from_millis(n * bytes * 1_000 / rate);
             if self.now >= self.next_sample {
                 self.sample();
@@ -255,15 +302,126 @@ fn the_alarm_costs_as_much_history_as_it_must() {
 }
 
 #[test]
-fn only_a_retention_or_a_reason_to_leave_the_data_alone_stops_the_compaction() {
+fn only_a_retention_of_zero_or_a_doubt_about_the_data_stops_the_compaction() {
     let compacts = |change: fn(&mut ClusterSituation)| {
         let mut s = healthy(3);
         change(&mut s);
         limits(&s).is_some()
     };
     assert!(compacts(|_| {}) && compacts(|s| stop(s, 2, None)) && compacts(|s| raise(s, "NOSPACE")));
-    assert!(!compacts(|s| s.cluster.has_retention = true) && !compacts(|s| s.cluster.paused = true));
-    assert!(!compacts(|s| raise(s, "CORRUPT")));
+    assert!(compacts(|s| s.cluster.paused = true) && compacts(|s| s.cluster.deleting = true));
+    assert!(compacts(|s| drop(s.members.pop())), "etcd lists a member that nothing accounts for");
+    assert!(!compacts(|s| s.cluster.never_compacts = true) && !compacts(|s| raise(s, "CORRUPT")));
+}
+
+#[test]
+fn a_stranger_at_the_address_of_the_leader_is_not_the_member_that_is_compacted() {
+    let mut s = healthy(3);
+    let status = MemberStatus { member_id: id(7), ..status(0) };
+    s.members[0].probe = Probe::Answered { at: NOW, status, linearizable: true };
+    assert!(limits(&s).is_some());
+    assert_eq!(to_monitor(&s).unwrap().member.name.as_str(), "m1");
+}
+
+/// A database under a memory limit of 256Mi. Small live keys take this percentage of its heap.
+fn with_heap(live: u64, heap_percent: Option<u64>) -> Database {
+    let bytes = HEAP / 100 * live;
+    let live = HeapUsage { bytes: bytes + 10 * MIB, live_keys: bytes / 340 };
+    let mut db =
+        Database { live, heap_percent, collected: live.bytes, in_use: bytes / 6, ..Database::with_live(0) };
+    db.limit(Limits { heap: Some(HEAP), ..LIMITS });
+    db
+}
+
+#[test]
+fn small_keys_that_come_and_go_never_fill_the_heap() {
+    for (live, rate) in [(0, 100_000), (0, 20_000_000), (40, 5_000_000), (70, 5_000_000), (80, 1_000_000)] {
+        let mut db = with_heap(live, Some(CHURN));
+        db.write(20_000, 14_000, rate, true);
+        assert!(db.compactions.len() < 200, "{live} {rate}: {}", db.compactions.len());
+    }
+}
+
+#[test]
+fn the_heap_is_kept_without_metrics_and_beside_a_recorder_that_lags() {
+    with_heap(0, None).write(20_000, 14_000, 5_000_000, true);
+    for recorded in [Recorded::Unknown, Recorded::UpTo(1)] {
+        let mut db = Database { recorded, ..with_heap(0, Some(CHURN)) };
+        db.write((HEAP / 100 * 79 - 10 * MIB) * 100 / CHURN / 14_000, 14_000, 1_000_000, true);
+        assert_eq!(db.compacted, 0, "the recorder is spared while there is room");
+        db.write(20_000, 14_000, 1_000_000, true);
+    }
+}
+
+#[test]
+fn a_memory_limit_costs_no_history_that_takes_no_heap() {
+    for live in [0, 65] {
+        let mut db = with_heap(live, Some(1));
+        db.write(500, 250_000, 1_000_000, true);
+        assert_eq!(db.compacted, 0, "{live}");
+    }
+}
+
+#[test]
+fn a_heap_that_is_full_of_something_else_costs_history_only_once() {
+    let mut db = with_heap(0, Some(0));
+    db.live.bytes = HEAP / 10 * 9;
+    db.write(10_000, 14_000, 1_000_000, true);
+    assert_eq!(db.compactions.len(), 1);
+}
+
+#[test]
+fn the_lowest_memory_limit_counts_that_a_member_has_or_is_about_to_get() {
+    let heap = |change: fn(&mut ClusterSituation)| {
+        let mut s = healthy(3);
+        s.cluster.memory_limit = Some(1_024 * MIB);
+        s.members.iter_mut().for_each(|m| pod_of(m).memory_limit = Some(1_024 * MIB));
+        change(&mut s);
+        limits(&s).map(|limits| (limits.quota / MIB, limits.heap.unwrap() / MIB)).unwrap()
+    };
+    assert_eq!(heap(|_| ()), (2_048, 992), "the quota stays");
+    assert_eq!(heap(|s| pod_of(&mut s.members[2]).memory_limit = Some(256 * MIB)).1, 224);
+    assert_eq!(heap(|s| s.cluster.memory_limit = Some(256 * MIB)).1, 224);
+    assert_eq!(heap(|s| s.cluster.memory_limit = Some(4 * MIB)).1, 992, "no etcd starts with that");
+    let rolled_back = |s: &mut ClusterSituation| {
+        s.cluster.memory_limit = Some(64 * MIB);
+        edit(s, |b| b.pod = "64Mi".into());
+        let n = restart(s);
+        crash_loop(s, n);
+        pod_of(&mut s.members[n]).memory_limit = Some(64 * MIB);
+        record(s);
+        assert!(s.rollback().is_some());
+    };
+    assert_eq!(heap(rolled_back).1, 992, "a limit that is rolled back costs no more history");
+    let in_memory = |s: &mut ClusterSituation| {
+        for m in &mut s.members {
+            (m.member.memory, m.member.blueprint.size) = (true, Some(8_192 * MIB));
+        }
+    };
+    assert_eq!(heap(in_memory), (272, 272), "WAL, database and heap share the limit");
+}
+
+#[test]
+fn a_long_snapshot_starts_over_before_its_member_is_full() {
+    for rate in [100_000, 10_000_000] {
+        let mut db = Database::with_live(10);
+        db.write(1_000, 250_000, rate, true);
+        db.pinned = Some(db.in_use);
+        db.limit(Limits { has_snapshot: true, ..LIMITS });
+        db.write(40, 250_000, rate, true);
+        assert_eq!(db.interruptions, 0);
+        db.write(400, 250_000, rate, true);
+        assert!(db.interruptions > 0);
+    }
+}
+
+#[test]
+fn a_snapshot_of_a_database_that_is_full_of_live_keys_is_not_interrupted() {
+    let mut db = Database::with_live(98);
+    db.pinned = Some(db.in_use);
+    db.limit(Limits { has_snapshot: true, ..LIMITS });
+    db.write(100, 1_000, 1_000, true);
+    assert_eq!(db.interruptions, 0);
 }
 
 #[test]

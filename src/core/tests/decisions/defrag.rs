@@ -280,7 +280,7 @@ fn a_larger_quota_counts_when_every_pod_runs_with_it() {
 fn a_database_near_its_quota_is_a_warning_that_does_not_change_with_each_write() {
     let warning = |m| {
         let mut s = cluster(3, vec![voter(0), m, voter(2)]);
-        s.cluster.has_retention = true;
+        s.cluster.never_compacts = true;
         crate::fixtures::report(&s).spec_warnings
     };
     let takes = |mib: u64| {

@@ -3,6 +3,7 @@
 //!
 //! Beside the general properties: a voter is replaced only after its Node has been deleted with its volume for five minutes, no
 //! restart is in vain for a local volume, moves do not repeat, and voters end on distinct nodes if that is possible.
+//! Then all nodes are replaced one by one without a spare: every drain ends, and a quorum runs all the time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -297,6 +298,65 @@ impl World {
         }
     }
 
+    /// Runs until `is_done`, for an hour at most. A quorum must run meanwhile.
+    fn keep_quorum_until(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
+        let (end, mut idle) = (self.now.0 + 3_600_000, 0);
+        while self.violation.is_none() && !is_done(self) {
+            idle = if round(self) { 0 } else { idle + 1 };
+            self.pass(if idle > 7 && idle % 3 == 0 { 60_000 } else { 1_500 });
+            let index = self.main_instance().unwrap();
+            if self.etcd.alive_voters(index) < quorum(self.voters().len()) {
+                self.violated(|| format!("the quorum is lost before {what}"));
+            } else if self.now.0 > end {
+                self.violated(|| format!("an hour passes before {what}"));
+            }
+        }
+    }
+
+    /// One attempt of `kubectl drain`. Returns whether the node is empty.
+    fn evict_from(&mut self, node: &str) -> bool {
+        for m in self.pods_on(node) {
+            self.server.count_ready_pods();
+            let pod = &self.server.pod(m).unwrap().view;
+            if !(pod.deleting || (pod.is_ready_voter() && self.server.pdb_refuses)) {
+                self.log(|| format!("drain: evicts m{m}"));
+                self.server.edit_pod(m, |pod| pod.view.deleting = true);
+                self.server.count_ready_pods();
+            }
+        }
+        self.pods_on(node).is_empty()
+    }
+
+    /// Each node is drained and deleted. Its successor comes when all voters run again, and the next drain follows within a minute.
+    pub(crate) fn replace_nodes(&mut self) {
+        let Some(pool) = self.pool.as_ref().filter(|_| self.violation.is_none()) else { return };
+        let (old, voters) = (pool.names(|name, _| self.pods_on(name).len() == 1), self.voters().len());
+        let is_whole = move |w: &mut Self| {
+            let ready = w.server.pods.iter().filter(|pod| pod.view.is_ready_voter()).count();
+            ready >= voters && w.etcd.alive_voters(w.main_instance().unwrap()) >= voters
+        };
+        if voters < 3 || old.len() != voters || !pool.reads_volumes || !is_whole(self) {
+            return;
+        }
+        for name in self.pool().names(|name, node| !old.iter().any(|it| it == name) && !node.is_deleted()) {
+            self.set_node(&name, State::Deleted(self.now));
+        }
+        self.pool().nodes.values_mut().for_each(|node| node.full = false);
+        for name in old {
+            self.set_node(&name, State::Cordoned);
+            self.keep_quorum_until(&format!("{name} is drained"), |w| w.evict_from(&name));
+            self.set_node(&name, State::Deleted(self.now));
+            self.keep_quorum_until("all voters run again", is_whole);
+            self.log(|| format!("world: node {name}+ is added"));
+            self.pool().nodes.insert(format!("{name}+"), Node::default());
+            self.show_nodes();
+            let mut rounds = 0..self.chance.below(40);
+            self.keep_quorum_until("the next drain", |_| rounds.next().is_none());
+        }
+        self.run_minutes(12);
+        self.coverage.hit("nodes", "all nodes are replaced without a spare");
+    }
+
     pub(crate) fn check_nodes(&mut self, s: &ClusterSituation, action: &ClusterAction) {
         let Some(pool) = &self.pool else { return };
         let (ClusterAction::DeleteMember { name, .. } | ClusterAction::UpdateMember { name, .. }) = action
@@ -314,6 +374,9 @@ impl World {
             }
             Some(Reason::VoterMoves) => {
                 let restarts = matches!(action, ClusterAction::UpdateMember { .. });
+                if !m.probe.serves() {
+                    self.coverage.hit("nodes", "a voter that a drain has evicted is replaced");
+                }
                 let can_follow = !pool.local && !m.member.memory;
                 self.coverage.hit(
                     "nodes",

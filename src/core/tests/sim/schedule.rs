@@ -112,13 +112,17 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         (profile.by_hand, profile.end_of_cluster) = (false, false);
         // Before the cluster settles, so that the operator's cache has it.
         if HISTORY.contains(&seed) {
-            w.server.edit_cluster(|c| c.view.has_retention = seed % 8 == 5);
+            w.server.edit_cluster(|c| c.view.never_compacts = seed % 8 == 5);
+            if seed % 4 == 2 {
+                w.limit_memory();
+            }
         }
         fair(&mut w);
         (w.fair, w.defrags) = (false, Some(Defrags::default()));
     }
     if HISTORY.contains(&seed) {
-        w.clients = Some(Clients { recorded: seed.is_multiple_of(3).then_some(0) });
+        w.clients =
+            Some(Clients { recorded: seed.is_multiple_of(3).then_some(0), fill_memory: seed % 4 == 2 });
     }
     if EDITS.contains(&seed) || SLOW.contains(&seed) {
         // A restart of one of two voters is an outage, and so is that of a member in memory without a quorum.
@@ -169,6 +173,7 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         }
     }
     w.rest_nodes();
+    w.replace_nodes();
     let mut converged = None;
     if w.violation.is_none() {
         w.chance = Chance::new(seed);

@@ -272,6 +272,7 @@ impl Server {
                     last_revocation: None,
                     data_dir: Some(".".to_owned()),
                     quota: Some(blueprint.quota),
+                    memory_limit: self.cluster.as_ref().and_then(|c| c.view.memory_limit),
                     restarts: 0,
                     is_recovery: false,
                     has_rewritten: false,

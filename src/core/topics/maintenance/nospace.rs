@@ -88,7 +88,7 @@ pub fn remedy(s: &ClusterSituation) -> Option<NospaceStep<'_>> {
 pub(crate) fn near_quota(s: &ClusterSituation) -> Option<&MemberFacts> {
     // Where the operator compacts, a large file is normal: its free pages are used again.
     let is_stuck = matches!(s.compaction, Compaction::FullOfKeys | Compaction::Failing);
-    let counts = (s.cluster.has_retention || is_stuck) && !s.has_alarm(Alarm::NoSpace);
+    let counts = (s.cluster.never_compacts || is_stuck) && !s.has_alarm(Alarm::NoSpace);
     let near = |m: &&MemberFacts| {
         m.quota() > 0 && m.probe.status().is_some_and(|status| budget::is_near(status.db_size, m.quota()))
     };
@@ -122,7 +122,7 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
         s.members.iter().filter(full).find_map(|m| Some((&m.member.name, no_room_to_defragment(m)?)));
     let no_room =
         no_room.map(|(name, why)| format!(". Member {name} is not defragmented: {why}")).unwrap_or_default();
-    let compact = match s.cluster.has_retention {
+    let compact = match s.cluster.never_compacts {
         true => " and compact, which destroys the history of all keys",
         false if s.compaction == Compaction::Failing => ". The operator cannot compact, and its log says why",
         false => ". The operator compacts the history",

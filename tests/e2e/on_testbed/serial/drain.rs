@@ -1,6 +1,6 @@
 //! Drains of whole nodes, with the real kubectl.
 
-use std::process::Stdio;
+use std::{collections::BTreeSet, process::Stdio};
 
 use etcd_operator_testbed::Node;
 use k8s_openapi::api::core::v1::Pod;
@@ -75,5 +75,34 @@ async fn every_node_in_turn_is_drained_while_a_client_writes() {
     assert!(gap < crate::support::SETTLE, "no write was acknowledged for {gap:?}");
     let counts = membership_log::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn the_drain_of_a_node_with_two_voters_ends_once_another_node_is_free() {
+    let scene = Scene::new("shared").await;
+    let nodes = scene.testbed.nodes();
+    let mut away = Vec::new();
+    for node in &nodes[2..] {
+        away.push(cordon(node).await);
+    }
+    scene.aged_cluster("db", 3).await;
+    let writer = Writer::start(&scene, "db").await;
+    let node_of = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.node_name.clone());
+    let pods = scene.pods().await;
+    let is_shared = |node: &&Node| pods.iter().filter(|pod| node_of(pod) == Some(node.name())).count() == 2;
+    let shared = nodes.iter().find(is_shared).expect("three voters on two nodes");
+    let returns = async {
+        let is_pending = |pod: &Pod| node_of(pod).is_none();
+        scene.wait_all("an evicted voter has no node", |pods| pods.iter().any(is_pending)).await;
+        drop(away);
+    };
+    drop(tokio::join!(drain(shared), returns));
+    converged(&scene, "db", 3, LIMIT).await;
+    let now = BTreeSet::from_iter(scene.pods().await.iter().filter_map(node_of));
+    assert_eq!(now.len(), 3, "{now:?}");
+    writer.finish(&scene).await;
+    let counts = membership_log::check(&scene, &[]);
+    assert_eq!((counts["member-add"], counts["member-remove"]), (3, 1), "{counts:?}");
     scene.finish().await;
 }

@@ -280,45 +280,27 @@ fn compaction() -> Value {
     json!({"spec": {"options": {"autoCompactionRetention": "10s"}}})
 }
 
-/// Rewrites one key until NOSPACE has brought the pending [`compaction`] to a Pod, and waits until writes are back.
-async fn fill_until_cured(scene: &Scene) {
-    let compacts = |pod: &Pod| json!(pod.spec).to_string().contains("auto-compaction-retention");
-    let mut full_since: Option<Instant> = None;
-    eventually("a Pod compacts", LIMIT, async || {
-        if scene.pods().await.iter().any(compacts) {
-            return Ok(());
-        }
-        let mut client = bulk::client(scene, "db").await?;
-        let error = loop {
-            if let Err(error) = client.put("one", vec![b'x'; 30_000], None).await {
-                break error.to_string();
-            }
-        };
-        if full_since.is_none() && error.contains("database space exceeded") {
-            full_since = Some(Instant::now());
-        }
-        Err(error)
-    })
-    .await
-    .unwrap();
-    let full_since = full_since.expect("the edit did not wait until the database was full");
-    writable(scene).await;
-    println!("writes were back after {:?}", full_since.elapsed());
+/// Writes three times the [`small_quota`] as history. etcd must take every write, although no Pod has the [`compaction`] yet.
+async fn rewrite(scene: &Scene) {
+    let mut client = bulk::client(scene, "db").await.unwrap();
+    for _ in 0..1_700 {
+        client.put("one", vec![b'x'; 30_000], None).await.unwrap();
+        sleep(Duration::from_millis(30)).await;
+    }
 }
 
 #[tokio::test]
-async fn the_cure_for_a_full_database_does_not_wait_for_the_maintenance_window() {
+async fn history_is_compacted_while_a_retention_waits_for_the_maintenance_window() {
     let scene = Scene::new("full-window").await;
     let watch = Watch::form(&scene, 1, small_quota()).await;
     edit_outside_window(&scene, compaction()).await;
-    fill_until_cured(&scene).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    watch.rolled_once(1);
+    rewrite(&scene).await;
+    assert_eq!(watch.roll.restarted().len(), 0);
     watch.finish(scene).await;
 }
 
 #[tokio::test]
-async fn the_cure_for_a_full_database_does_not_wait_for_an_absent_member() {
+async fn history_is_compacted_while_a_retention_waits_for_an_absent_member() {
     let mut scene = Scene::new("full-absent").await;
     scene.expect_refusals();
     // A refused Pod counts as failed, so this test allows a rollback meanwhile.
@@ -328,7 +310,7 @@ async fn the_cure_for_a_full_database_does_not_wait_for_an_absent_member() {
     scene.api::<Pod>().delete(&absent, &DeleteParams::default()).await.unwrap();
     wait_condition_within(&scene, "db", [DEGRADED, "True", "ObjectRefused", "exceeded quota"], LIMIT).await;
     scene.edit("db", compaction()).await;
-    fill_until_cured(&scene).await;
+    rewrite(&scene).await;
     scene.already_all::<Pod>("a member is still down", |pods| pods.len() < 3).await;
     quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
     converged(&scene, "db", 3, LIMIT).await;

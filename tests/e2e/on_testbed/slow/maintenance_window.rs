@@ -23,8 +23,7 @@ pub(super) fn due_in(minutes: u64) -> String {
 #[tokio::test]
 async fn an_edit_waits_for_the_window_and_a_deleted_pod_does_not() {
     let scene = Scene::new("window").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
+    scene.aged_cluster("db", 3).await;
     let before = scene.pods().await;
     let strategy =
         |minutes| json!({"maintenanceWindow": {"schedule": due_in(minutes), "durationMinutes": 15}});

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{kube_apiserver, restore_in_place::reaches};
 use crate::continuous::{back_up, moment, source};
-use crate::support::converged::{converged, message};
+use crate::support::converged::message;
 use crate::support::{LIMIT, SETTLE, Scene, snapshots, tls};
 
 #[tokio::test]
@@ -22,8 +22,7 @@ async fn a_deleted_namespace_is_back_with_its_objects_and_watchers_recover() {
     let mut scene = Scene::without_operator("point-in-time").await;
     let store = snapshots::prepare(&scene).await;
     scene.start(&[snapshots::IMAGE]).await;
-    scene.cluster("db", 1).await;
-    let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+    let id = scene.aged_cluster("db", 1).await.status_or_default().cluster_id;
     back_up(&scene, &store).await;
     let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
     kube_apiserver::certify(&folder, &tls.old);

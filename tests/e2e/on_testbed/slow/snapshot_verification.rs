@@ -70,8 +70,7 @@ async fn a_damaged_snapshot_fails_its_sample_restore_and_the_last_good_one_stays
     let namespaces: Api<Namespace> = Api::all(scene.testbed.client());
     namespaces.patch(namespace, &PatchParams::default(), &Patch::Merge(strict)).await.unwrap();
     let file = |snapshot: &str| store.file(&format!("prod/{snapshot}.db"));
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     etcd::ask(&scene, "db", &["put", "key", "value"]).await.unwrap();
 
     // The interval keeps the second snapshot from being verified before it is damaged.

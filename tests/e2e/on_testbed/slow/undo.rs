@@ -29,7 +29,7 @@ use crate::{
     continuous::{KEY, back_up, put, run, windows},
     manual::run_script,
     plugin::plugin,
-    support::{LIMIT, SETTLE, Scene, VERSION, converged::converged, etcd, snapshots, tls},
+    support::{LIMIT, SETTLE, Scene, VERSION, etcd, snapshots, tls},
 };
 
 async fn add<K>(api: &Api<K>, object: Value) -> Result<K, String>
@@ -118,8 +118,7 @@ async fn config_maps_and_a_crd_come_back_under_a_running_api_server_and_no_other
     let mut scene = Scene::without_operator("undo").await;
     let store = snapshots::prepare(&scene).await;
     scene.start(&[snapshots::IMAGE]).await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     back_up(&scene, &store).await;
     let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
     kube_apiserver::certify(&folder, &tls.old);
@@ -152,8 +151,7 @@ async fn a_restore_from_a_plain_snapshot_loses_no_write_that_its_undo_cannot_bri
     let mut scene = Scene::without_operator("undo-plain").await;
     let store = snapshots::prepare(&scene).await;
     scene.start(&[snapshots::IMAGE]).await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.aged_cluster("db", 1).await;
     put(&scene, "/p/old").await;
     snapshots::snapshot(&scene, &store, "db", "old").await;
     complete(&scene, "old").await;

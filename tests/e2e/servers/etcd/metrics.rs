@@ -41,6 +41,10 @@ async fn measures_what_is_asked(version: &str) {
     {
         assert!(page.contains(&format!("\n{name}")), "etcd {version} has no {name}");
     }
+    // The operator reads these for its compaction, and stops reading at the second.
+    let [keys, heap] = ["etcd_debugging_mvcc_keys_total", "go_memstats_next_gc_bytes"]
+        .map(|name| page.find(&format!("\n{name} ")));
+    assert!(keys.is_some() && keys < heap, "etcd {version}: {keys:?} {heap:?}");
 }
 
 #[tokio::test]
