@@ -234,6 +234,7 @@ tests:
   slow::rotation::a_snapshot_connects_while_the_members_do_not_trust_the_new_client_ca: [FormerCATrusted]
   slow::rotation::every_credential_is_rotated_under_load_and_the_backup_stays_exact: [BackupLagging, FormerCATrusted, JwtKeyNotInForce, PasswordsUnencrypted, ServerCAChanges, UsersLeftBehind]
   slow::undo::a_cluster_with_tls_users_and_encryption_is_rebuilt_from_its_bucket_and_cloned: [lost-objects, ClusterNotFound]
+  slow::undo::writes_after_mtls_is_turned_on: [outage, PeersUnverified]
   slow::snapshot_verification::a_damaged_snapshot_fails_its_sample_restore_and_the_last_good_one_stays_until_another_passes: [VerificationFailed, BackupFailing]
   slow::commands::the_doctor_does_not_take_what_has_lost_its_label_for_gone: [ServiceBroken]
   slow::tls_transition::an_edit_with_which_five_members_refuse_each_other_never_reaches_the_leader: [PeerUnreachable, RolledBack]
