@@ -2516,17 +2516,25 @@ spec:
                     type: array
                   retry:
                     description: |-
-                      When the spec is tried again. The interval doubles with each attempt. Absent beside a rollback that an earlier release
-                      recorded, which is retried only in an outage.
+                      What the next attempt with the spec waits for. Absent beside a rollback that an earlier release recorded, which is
+                      retried only in an outage.
                     properties:
                       after:
-                        description: The spec is not tried again before this time, except in an outage.
+                        description: End of the backoff. It delays a spare voter, and a member that is down with both specs.
                         format: date-time
                         type: string
                       attempts:
-                        description: How often the interval between retries has doubled.
+                        description: How often the backoff has doubled.
                         format: int32
                         type: integer
+                      awaits:
+                        description: What a retry waits for.
+                        enum:
+                        - TrialPod
+                        - SpareVoter
+                        - Request
+                        - Nothing
+                        type: string
                       crashed:
                         description: |-
                           Whether etcd has crashed with the spec. If so, a retry waits ten minutes after each member. One or
@@ -2534,6 +2542,10 @@ spec:
                         type: boolean
                       generation:
                         description: The generation of the spec.
+                        format: int64
+                        type: integer
+                      nodeWaitSeconds:
+                        description: How long a trial Pod has waited for its node. In an outage, a member's Pod with the spec gets twice that time.
                         format: int64
                         type: integer
                     required:

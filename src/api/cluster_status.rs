@@ -198,28 +198,50 @@ pub struct LastGoodStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackStatus>,
 
-    /// When the spec is tried again. The interval doubles with each attempt. Absent beside a rollback that an earlier release
-    /// recorded, which is retried only in an outage.
+    /// What the next attempt with the spec waits for. Absent beside a rollback that an earlier release recorded, which is
+    /// retried only in an outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryStatus>,
 }
 
 /// The retries of a spec with which a member has failed.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
 pub struct RetryStatus {
     /// The generation of the spec.
     pub generation: i64,
 
-    /// How often the interval between retries has doubled.
+    /// How often the backoff has doubled.
     pub attempts: i32,
 
-    /// The spec is not tried again before this time, except in an outage.
+    /// End of the backoff. It delays a spare voter, and a member that is down with both specs.
     pub after: Time,
 
     /// Whether etcd has crashed with the spec. If so, a retry waits ten minutes after each member. One or
     /// two voters are restarted for a retry only if this is false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crashed: Option<bool>,
+
+    /// What must happen before a working member is restarted for the spec again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaits: Option<RetryAwaits>,
+
+    /// How long a trial Pod has waited for its node. In an outage, a member's Pod with the spec gets twice that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_wait_seconds: Option<i64>,
+}
+
+/// What a retry waits for.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryAwaits {
+    /// The start of a trial Pod with the spec.
+    TrialPod,
+    /// The end of the backoff, with three or more voters.
+    SpareVoter,
+    /// `kubectl etcd restart`, or another spec.
+    Request,
+    /// The retry is due.
+    Nothing,
 }
 
 /// The failure that pauses a rollout until the next retry, or until the Pods' settings or the annotation restarted-at change.

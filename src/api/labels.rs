@@ -146,6 +146,8 @@ pub const METADATA_GENERATION: &str = "etcd-operator.cozystack.io/metadata-gener
 pub const PERMIT: &str = "etcd-operator.cozystack.io/permit";
 /// On an EtcdMember: "true" if it is prepared but may not join yet. Only the operator sets it.
 pub const WAITING: &str = "etcd-operator.cozystack.io/waiting";
+/// In the value of [`WAITING`], before the digest of the spec that the member's trial Pod has.
+pub const TRIAL_OF: &str = "trial-of-";
 
 /// On an EtcdSnapshot: name of the EtcdSnapshotSchedule that made it and may delete it. Without this label it stays.
 pub const SCHEDULE: &str = "etcd-operator.cozystack.io/schedule";

@@ -71,8 +71,8 @@ pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
     BrokenLinkStatus, CertificatesStatus, ClientCaStatus, ClientCertificateStatus, DriftMode,
     EtcdClusterStatus, LastGoodStatus, MtlsRemovalStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus,
-    RefusedRecovery, RejectedCertificate, RequestStatus, RetryStatus, RollbackStatus, StalePodStatus,
-    TlsPass, TlsRepair, VolumeReplacementStatus, VoterMoveStatus,
+    RefusedRecovery, RejectedCertificate, RequestStatus, RetryAwaits, RetryStatus, RollbackStatus,
+    StalePodStatus, TlsPass, TlsRepair, VolumeReplacementStatus, VoterMoveStatus,
 };
 pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow, SnapshotListing};
 pub use crd::{CrdError, crd_file_name, crds};

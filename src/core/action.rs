@@ -146,6 +146,11 @@ pub enum ClusterAction {
     },
     /// Create a waiting EtcdMember under a new name.
     PrepareMember,
+    /// Create a waiting EtcdMember that has the spec's revision and no volume, also during a pause.
+    CreateTrial {
+        /// The digest of that revision.
+        revision: String,
+    },
     /// Let a waiting member join.
     AdmitMember {
         /// Its name.
@@ -272,7 +277,7 @@ impl ClusterAction {
             ClusterAction::PutClientSecret(ClientContent { name, .. })
             | ClusterAction::DeleteClient(name) => BackoffKey::ClientSecret(name.clone()),
             ClusterAction::PutClientCertificate(name) => BackoffKey::ClientCertificate(name.clone()),
-            ClusterAction::PrepareMember => BackoffKey::WaitingMember,
+            ClusterAction::PrepareMember | ClusterAction::CreateTrial { .. } => BackoffKey::WaitingMember,
             ClusterAction::StageMember => BackoffKey::StagedMember,
             ClusterAction::RemoveVoterLabel { name } => BackoffKey::Pod(name.clone()),
             ClusterAction::PutJwtKey(_) => BackoffKey::JwtSecret,
@@ -287,6 +292,11 @@ impl ClusterAction {
         })
     }
 
+    /// Whether it creates a member that etcd does not add, for now or for good.
+    pub fn creates_waiting_member(&self) -> bool {
+        matches!(self, ClusterAction::PrepareMember | ClusterAction::CreateTrial { .. })
+    }
+
     /// The action's name in metrics and tests.
     pub fn name(&self) -> &'static str {
         match self {
@@ -297,7 +307,9 @@ impl ClusterAction {
             ClusterAction::ConfigureService => "ConfigureService",
             ClusterAction::PutPdb { .. } => "PutBudget",
             ClusterAction::DeletePdb => "DeleteBudget",
-            ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember => "CreateMember",
+            ClusterAction::CreateMember { .. }
+            | ClusterAction::PrepareMember
+            | ClusterAction::CreateTrial { .. } => "CreateMember",
             ClusterAction::AdmitMember { .. } => "AdmitMember",
             ClusterAction::Adopt { .. } => "AdoptMember",
             ClusterAction::RemoveVoterLabel { .. } => "RemoveVoterLabel",
@@ -358,6 +370,7 @@ impl ClusterAction {
             | ClusterAction::RemoveVoterLabel { .. }
             | ClusterAction::StageMember
             | ClusterAction::PrepareMember
+            | ClusterAction::CreateTrial { .. }
             | ClusterAction::WakeMember { .. }
             | ClusterAction::UpdateMember { .. }
             | ClusterAction::PutCertificates(_)
@@ -389,6 +402,10 @@ pub enum Part {
     Pod,
     /// The quota and the certificates, which need a new Pod and are not taken back with a revision.
     Irreversible,
+    /// Only the quota.
+    Quota,
+    /// Only the certificates.
+    Certificates,
     /// No field of the spec: only the restart request, which needs a new Pod.
     Restart,
 }

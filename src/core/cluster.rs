@@ -17,7 +17,7 @@ use crate::{
         membership::{adoption, bootstrap, pause, replacement, scale_down, scale_up, waiting},
         recovery::{quorum_loss, restore_in_place},
         resources::{owned_objects, pdb},
-        rollout::{budget, downgrade, log_padding, plan, rollback, upgrade, volume_replacement},
+        rollout::{budget, downgrade, log_padding, plan, rollback, trial, upgrade, volume_replacement},
         rollout_limit, spread,
         tls::{cert_manager, revocation, rotation, self_signed, transition},
     },
@@ -41,6 +41,7 @@ const ALWAYS: &[Check] = &[
     rotation::decide,
     cert_manager::decide,
     waiting::discard,
+    trial::discard,
     // Before a recovery: a restore is the way out of a recovery that is stuck.
     restore_in_place::decide,
     quorum_loss::decide,
@@ -105,6 +106,7 @@ pub fn decide(s: &ClusterSituation) -> ClusterDecision {
     let decision = match next(s) {
         busy @ (ClusterDecision::Act(_) | ClusterDecision::ReadMembers) => busy,
         idle => waiting::prepare(s, &idle)
+            .or_else(|| trial::create(s, &idle))
             .or_else(|| owned_objects::configure_service(s))
             .or_else(|| clients::decide(s))
             .filter(|_| !s.cluster.deleting)

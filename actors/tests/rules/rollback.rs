@@ -1,4 +1,4 @@
-//! A spec with which etcd does not run costs one member a restart, and is tried again at doubling intervals.
+//! A spec with which etcd does not run costs one member a restart, and a spare voter one more.
 
 use std::collections::BTreeSet;
 
@@ -38,8 +38,8 @@ async fn a_bad_edit_is_rolled_back_until_the_spec_is_corrected() {
         until_rolled_back(&world, replicas).await;
         world.run_for(secs(3_600)).await;
         until_rolled_back(&world, replicas).await;
-        // After 1, 2, 4, 8 and 16 minutes. A single member cannot be spared.
-        let attempts = if replicas == 1 { 1 } else { 6 };
+        // A single member cannot be spared for a retry.
+        let attempts = if replicas == 1 { 1 } else { 2 };
         let ended = restarted(&world);
         assert!(ended.len() == 2 * attempts && ended.iter().all(|m| *m == ended[0]), "{ended:?}");
         let status = world.status("c").unwrap();

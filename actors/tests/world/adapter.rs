@@ -245,9 +245,9 @@ impl KubeWrites for Adapter {
     ) -> ActionFuture {
         let (verb, member) = match &action {
             ClusterAction::Create(_) | ClusterAction::Repair(_) => ("PutService", ""),
-            ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember => {
-                ("CreateMember", new_member.as_str())
-            }
+            ClusterAction::CreateMember { .. }
+            | ClusterAction::PrepareMember
+            | ClusterAction::CreateTrial { .. } => ("CreateMember", new_member.as_str()),
             ClusterAction::UpdateMember { name, .. } => ("UpdateMember", name.as_str()),
             ClusterAction::AdmitMember { name, .. } | ClusterAction::DeleteMember { name, .. } => {
                 (action.name(), name.as_str())

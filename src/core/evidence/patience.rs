@@ -1,14 +1,17 @@
 //! How long a member gets with one revision, before it counts as failed.
 //!
 //! While writes are taken, a wait costs little and a wrong rollback costs a restart, so a Pod gets minutes. In an outage each second
-//! costs writes, so it gets seconds. Neither time depends on the revision.
+//! costs writes, so it gets seconds. A Pod keeps its minutes there if the other revision could not end its wait.
 
 use std::time::Duration;
 
+use super::trial_pod;
 use crate::{
+    certificates::Port,
     etcd::{Alarm, quorum},
-    health::has_new_settings,
-    running::{STUCK, is_leaderless, stalled_for, up_with},
+    health::{has_new_settings, is_unreachable},
+    record::{Awaits, LastGood},
+    running::{STUCK, lacks_quorum, runs_elsewhere},
     situation::{ClusterSituation, MemberFacts},
     spec::Permit,
     view::PodView,
@@ -20,14 +23,6 @@ const REFUSED: Duration = Duration::from_secs(20);
 
 /// The time in which a quorum of voters try the target, one after the other. If it works for a quorum, it works for one of these.
 const ROUND: Duration = Duration::from_secs(45);
-
-/// Whether too few voters run. That is not so during an election, or if only the operator is cut off.
-fn lacks_quorum(s: &ClusterSituation) -> bool {
-    let is_out = |m: &MemberFacts| {
-        m.is_down() || (is_leaderless(m) && (stalled_for(s, m) >= STUCK || m.member.permit.is_some()))
-    };
-    !s.is_quorum(|m| !is_out(m))
-}
 
 /// Whether this member's time is short, because writes wait for it. Under NOSPACE they wait for the member that was restarted last.
 /// And outside the maintenance window, an edit must not keep a member down that it was only to cure.
@@ -49,7 +44,7 @@ pub(super) fn for_blocked_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration
 fn waits_for_what_another_has_got(s: &ClusterSituation, m: &MemberFacts) -> bool {
     m.pod.present().is_some_and(|pod| pod.node.is_some() && !pod.has_run())
         && has_new_settings(s, m)
-        && up_with(s, m, &m.member.blueprint).next().is_some()
+        && runs_elsewhere(s, m)
 }
 
 /// The time of a member whose Pod or image is refused.
@@ -59,13 +54,34 @@ pub(super) fn for_refusal(s: &ClusterSituation, m: &MemberFacts) -> Duration {
 
 /// The time of a Pod in which etcd has not started.
 pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Duration {
+    let node_wait = trial_pod::next_node_wait(s, m);
     let time = match is_hurried(s, m) && !pod.is_blocked() {
-        true => for_slow_pod(s, m),
+        true if is_slow_with_any_revision(s, m, pod) => s.cluster.pending_timeout,
+        true => for_slow_pod(s, m).max(node_wait),
+        false if pod.node.is_none() => for_blocked_pod(s, m).max(trial_pod::time_for_node(s, m)),
         // Its failure may pass, and the next Pod would need a slow setup again.
-        false if pod.ip.is_some() => for_blocked_pod(s, m).max(m.starts.setup / 4),
+        false if pod.ip.is_some() => for_blocked_pod(s, m).max((m.starts.setup + node_wait) / 4),
         false => for_blocked_pod(s, m),
     };
     time.min(s.cluster.pending_timeout)
+}
+
+/// Whether the Pod waits for its volume, sandbox or image, and an edit is not the cause. Its successor would wait again. Of three or
+/// more voters it still ends its turn, because the quorum may do without it.
+fn is_slow_with_any_revision(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> bool {
+    let has = &m.member.blueprint;
+    let is_harmless = |good: &LastGood| {
+        let has_passed_trial = good.retry.is_some_and(|retry| retry.awaits == Some(Awaits::Nothing));
+        let cannot_block = !s.cluster.edit_may_block_setup
+            && good.blueprint.tls.stage(Port::Peer) == has.tls.stage(Port::Peer)
+            && (pod.ip.is_none() || good.blueprint.version == has.version);
+        s.target().is_some_and(|target| target.pod == has.pod) && (has_passed_trial || cannot_block)
+    };
+    let is_not_the_edit = !has_new_settings(s, m)
+        || runs_elsewhere(s, m)
+        || s.cluster.recorded.last_good.as_deref().is_some_and(is_harmless);
+    let is_being_set_up = pod.node.is_some() && pod.awaits_injected.is_none() && m.stranded.is_none();
+    !s.has_spare_voter() && is_being_set_up && is_not_the_edit
 }
 
 /// The time of a member that runs without serving.
@@ -84,9 +100,15 @@ fn retry_factor(s: &ClusterSituation) -> u32 {
     s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry).map_or(1, |retry| retry.factor(s.now))
 }
 
-/// The time of a link or a sidecar. It doubles with each retry, because DNS may just be slow.
+/// The time of a link or a sidecar. DNS may just be slow, so a retry gets minutes. In an outage, the time doubles with each retry.
 pub(super) fn for_link(s: &ClusterSituation) -> Duration {
-    STUCK.saturating_mul(retry_factor(s)).min(s.cluster.pending_timeout.max(STUCK))
+    let longest = s.cluster.pending_timeout.max(STUCK);
+    let good = s.cluster.recorded.last_good.as_deref();
+    let is_retried = good.is_some_and(|good| good.retry.is_some() && good.rollback.is_none());
+    match is_retried && s.takes_writes() && !is_unreachable(s) {
+        true => longest,
+        false => STUCK.saturating_mul(retry_factor(s)).min(longest),
+    }
 }
 
 /// In an outage, the time of a Pod that shows no failure: it may be slow, or hang. It gets a minute, and four times as long for each

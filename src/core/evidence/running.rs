@@ -228,3 +228,11 @@ pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
         |m: &MemberFacts| m.state < if m.member.worked_before_restart() { Stalled } else { BackOff };
     s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && is_expected(m))
 }
+
+/// Whether too few voters run. That is not so during an election, or if only the operator is cut off.
+pub(crate) fn lacks_quorum(s: &ClusterSituation) -> bool {
+    let is_out = |m: &MemberFacts| {
+        m.is_down() || (is_leaderless(m) && (stalled_for(s, m) >= STUCK || m.member.permit.is_some()))
+    };
+    !s.is_quorum(|m| !is_out(m))
+}

@@ -1,6 +1,6 @@
 //! The fields of the EtcdCluster and EtcdMember statuses that decisions rely on.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
 use crate::{
     certificates::{ClientCa, ClientCertificate, MemberTls, Rejection, Repair},
@@ -162,7 +162,7 @@ pub struct Rollback {
     pub why: String,
 }
 
-/// The backoff of a spec that a member has failed with.
+/// The next attempt with a spec that a member has failed with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retry {
     /// `metadata.generation` of that spec.
@@ -173,9 +173,32 @@ pub struct Retry {
     pub after: Time,
     /// Whether etcd has crashed with that spec. None in the record of an earlier release.
     pub crashed: Option<bool>,
+    /// None in the record of an earlier release, and in an attempt that a user has requested.
+    pub awaits: Option<Awaits>,
+    /// How long a trial Pod has waited for its node, in whole seconds. None until it has one, and once the spec has failed anyway.
+    pub node_wait: Option<Duration>,
+}
+
+/// What a working member's restart for a spec that has failed waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Awaits {
+    /// The start of a trial Pod.
+    TrialPod,
+    /// A voter that can be spared, after the backoff. No trial Pod could show whether the cause is gone.
+    SpareVoter,
+    /// A user's request. The one retry has failed too.
+    Request,
+    /// The retry is due.
+    Nothing,
 }
 
 impl Retry {
+    /// What the retry waits for. With the record of an earlier release, it comes no sooner than that release would have made it.
+    pub(crate) fn awaits(self, now: Time) -> Awaits {
+        let is_due = self.crashed == Some(false) && self.after <= now;
+        self.awaits.unwrap_or(if is_due { Awaits::TrialPod } else { Awaits::Request })
+    }
+
     /// The factor by which intervals have grown.
     pub(crate) fn factor(self, now: Time) -> u32 {
         2_u32.saturating_pow(self.attempts.saturating_add(u32::from(self.after <= now)))

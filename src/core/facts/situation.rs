@@ -26,7 +26,7 @@ use crate::{
         ClusterView, MemberView, MetadataDrift, ObjectState, Owned, PdbState, PodFailure, PodView, Presence,
         PvcView,
     },
-    window::MaintenanceWindow,
+    window::{MaintenanceWindow, UrgentNeeds},
 };
 
 /// Everything that is known about one member.
@@ -228,12 +228,14 @@ pub struct ClusterSituation {
     pub sizes_outdated: bool,
     /// Where the Services and the PDB differ from `additionalMetadata`, if a repair is due.
     pub metadata_drift: Vec<MetadataDrift>,
-    /// The EtcdMembers with the cluster's UID as their owner, except those of the next three fields, sorted by name.
+    /// The EtcdMembers with the cluster's UID as their owner, except those of the next four fields, sorted by name.
     pub members: Vec<MemberFacts>,
     /// The first member of a restore in place, until it has become the cluster.
     pub staged: Option<Box<MemberFacts>>,
     /// The members whose volumes and Pods are prepared before their turn to join.
     pub waiting: Vec<MemberFacts>,
+    /// The waiting members that never join. See [`MemberView::trial`].
+    pub trials: Vec<MemberFacts>,
     /// The members that etcd has removed, and whose objects linger, as on a lost node.
     pub removed: Vec<MemberFacts>,
     /// The nodes. Empty if the operator may not read them.
@@ -246,6 +248,8 @@ pub struct ClusterSituation {
     pub leader_transferred: Option<Time>,
     /// The maintenance window. Open too while a rollout must not wait for it.
     pub window: MaintenanceWindow,
+    /// Empty while the window is open.
+    pub urgent_needs: UrgentNeeds,
     /// Objects with the cluster's name that belong to none of its members, sorted by name.
     pub former: Vec<FormerMember>,
     /// The last member list.
@@ -448,13 +452,14 @@ impl ClusterSituation {
 
     /// The pause that holds for the present spec. Another revision or a requested restart ends it.
     pub fn rollback(&self) -> Option<(&Blueprint, &Rollback)> {
-        let is_of_spec =
+        self.cluster.recorded.pause().filter(|(_, r)| self.is_of_spec(r) && r.restart == self.cluster.restart)
+    }
+
+    /// Whether the spec still has the revision that this pause is for.
+    pub(crate) fn is_of_spec(&self, pause: &Rollback) -> bool {
+        let has =
             |revision: &String| [false, true].iter().any(|alone| *revision == self.cluster.revision(*alone));
-        self.cluster.recorded.pause().filter(|(_, r)| {
-            let is_same =
-                r.generation == self.cluster.generation || r.revision.as_ref().is_some_and(is_of_spec);
-            is_same && r.restart == self.cluster.restart
-        })
+        pause.generation == self.cluster.generation || pause.revision.as_ref().is_some_and(has)
     }
 
     /// The number of voters in the recorded target.

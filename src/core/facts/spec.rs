@@ -123,6 +123,11 @@ impl Permit {
         matches!(self.reason, Reason::SpecChanged | Reason::VersionDiffers)
     }
 
+    /// Whether a user has caused the restart, by an edit or a request.
+    pub(crate) fn is_for_edit(&self) -> bool {
+        self.changes_revision() || matches!(self.reason, Reason::TlsChanging | Reason::RestartRequested)
+    }
+
     /// Whether the permit comes with a new spec. Otherwise the member only restarts.
     pub fn changes_spec(&self) -> bool {
         self.generation > 0

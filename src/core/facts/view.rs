@@ -68,6 +68,8 @@ pub struct ClusterView {
     pub blueprint: Blueprint,
     /// Whether the spec has `options.quotaBackendBytes`.
     pub has_quota: bool,
+    /// Whether the target differs from the last good settings in something that a Pod's sandbox, mounts or image can hang on.
+    pub edit_may_block_setup: bool,
     /// Whether `options.autoCompactionRetention` is zero, so that neither etcd nor the operator compacts.
     pub never_compacts: bool,
     /// `resources.limits.memory` in bytes.
@@ -258,6 +260,8 @@ pub struct MemberView {
     pub dormant: bool,
     /// Whether it has the annotation `waiting`, and etcd has never listed it.
     pub waiting: bool,
+    /// The digest of the revision that a waiting member tries out. Such a member has no volume, and never joins.
+    pub trial: Option<String>,
     /// Whether the data is in a tmpfs and is lost with the Pod (`spec.storage.medium: Memory`). Such a member has no PVC.
     pub memory: bool,
     /// `spec.initialCluster`: empty until etcd has accepted the member.
@@ -379,6 +383,8 @@ pub struct PodView {
     pub instruction: Option<JoinInstruction>,
     /// While its container `wait-to-join` runs: how often the kubelet has been reminded of that instruction.
     pub reminders: Option<u32>,
+    /// Whether it has its node, its mounts and its images, and lacks only a join instruction.
+    pub waits_to_join: bool,
     /// Why the Pod does not run, or which injected container keeps it from being Ready.
     pub trouble: Option<PodFailure>,
     /// Whether etcd's container runs, also before its startup probe passes or after the exit that `trouble` describes.

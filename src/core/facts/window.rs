@@ -18,3 +18,12 @@ pub enum MaintenanceWindow {
     /// It never opens, for this reason.
     Invalid(String),
 }
+
+/// What may end or prevent an outage, and so does not wait for the window.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct UrgentNeeds {
+    /// A larger quota or volume.
+    pub space: bool,
+    /// Other certificates, also with another stage of TLS.
+    pub certificates: bool,
+}

@@ -40,7 +40,7 @@ use crate::{
         window,
     },
     view::Presence,
-    window::MaintenanceWindow,
+    window::{MaintenanceWindow, UrgentNeeds},
 };
 
 /// The delay before a refused PVC expansion is retried. A user may have edited the StorageClass meanwhile.
@@ -126,6 +126,7 @@ impl ClusterMemory {
         if let Some(target) = &cluster.recorded.target {
             members.iter_mut().for_each(|m| m.member.blueprint.size = size_for(m, &target.blueprint));
         }
+        let trials = members.extract_if(.., |m| m.member.trial.is_some()).collect();
         let waiting = members.extract_if(.., |m| m.member.waiting).collect();
         let own = &self.supervisor;
         let mut s = ClusterSituation {
@@ -143,12 +144,14 @@ impl ClusterMemory {
             members,
             staged,
             waiting,
+            trials,
             removed: Vec::new(),
             nodes: own.nodes.clone(),
             unschedulable_since: own.unschedulable_since.clone(),
             crowded_since: own.crowded_since,
             leader_transferred: self.leader_transferred,
             window: own.window.clone(),
+            urgent_needs: UrgentNeeds::default(),
             compacted: self.members.values().map(|m| m.compacted).max().unwrap_or(0),
             former: observed.former.clone(),
             list: self.guard.list.clone(),
@@ -183,6 +186,8 @@ impl ClusterMemory {
         if s.is_outside_window() && window::is_lifted(&s) {
             s.window = MaintenanceWindow::Open;
             set_member_states(&mut s);
+        } else if s.is_outside_window() {
+            s.urgent_needs = window::urgent_needs(&s);
         }
         if self.hands_over.take_if(|from| s.leader().is_some_and(|leader| leader != *from)).is_some() {
             (self.leader_transferred, s.leader_transferred) = (Some(now), Some(now));

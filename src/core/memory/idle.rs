@@ -15,7 +15,7 @@ use crate::{
     status::{Report, report},
     topics::{
         rollout::{downgrade, drift, rollback},
-        target,
+        target, window,
     },
     view::ClusterView,
 };
@@ -59,7 +59,7 @@ pub fn is_idle(s: &ClusterSituation, status: &Report) -> bool {
 
 /// Whether a decision waits for this member's next probe or metrics. No event reports those.
 pub(super) fn is_awaited(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let rolls = || match s.is_outside_window() {
+    let rolls = || match window::holds_all_restarts(s) {
         true => rollback::unproved(s).is_some(),
         false => health::is_on_trial(s) || s.staying().any(|m| drift::due(s, m).is_some()),
     };

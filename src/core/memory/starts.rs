@@ -30,6 +30,10 @@ struct WatchedPod {
     made_from: u64,
     restarts: u32,
     has_ip: bool,
+    /// Since when it has been seen without a node.
+    unscheduled_since: Option<Time>,
+    /// The hash of its revision, if it was seen with its member's spec. A new quota does not change that.
+    revision: Option<u64>,
     /// When its present stage began, if it has a node and shows no failure.
     quiet_since: Option<Time>,
 }
@@ -83,9 +87,16 @@ impl StartsWatch {
         let has_crashed = pod.restarts > same.as_ref().map_or(0, |last| last.restarts);
         let is_out_of_memory = pod.trouble == Some(PodFailure::OutOfMemory);
         let counts = (member.had_data() && member.stays()) || is_out_of_memory;
-        if has_crashed && counts && (pod.made_from >= member.pod_generation || pod.matches_spec) {
+        let has_spec = pod.made_from >= member.pod_generation || pod.matches_spec;
+        let of_pod = has_spec.then_some(revision).or_else(|| same.as_ref()?.revision);
+        if has_crashed && counts && of_pod == Some(revision) {
             self.seen.crashed = Some(now);
             self.seen.ran_out_of_memory |= is_out_of_memory;
+        }
+        let unscheduled_since = same.as_ref().and_then(|last| last.unscheduled_since);
+        if same.is_none() || unscheduled_since.is_some() {
+            let waited = unscheduled_since.filter(|_| pod.node.is_some());
+            self.seen.node_wait = waited.map_or(Duration::ZERO, |since| now.since(since));
         }
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
         if pod.ip.is_some() && !same.as_ref().is_some_and(|last| last.has_ip) {
@@ -97,6 +108,8 @@ impl StartsWatch {
             made_from: pod.made_from,
             restarts: pod.restarts,
             has_ip: pod.ip.is_some(),
+            unscheduled_since: pod.node.is_none().then(|| unscheduled_since.unwrap_or(now)),
+            revision: of_pod,
             quiet_since,
         });
     }

@@ -161,7 +161,9 @@ impl ClusterReconciler {
         new_name: impl FnOnce() -> MemberName,
     ) -> MemberName {
         // A create whose response was lost may have been applied.
-        self.pending_name.take_if(|name| s.members.iter().chain(&s.waiting).any(|m| m.member.name == *name));
+        self.pending_name.take_if(|name| {
+            s.members.iter().chain(&s.waiting).chain(&s.trials).any(|m| m.member.name == *name)
+        });
         let name = self.pending_name.clone().unwrap_or_else(new_name);
         if creates_member(action) {
             self.pending_name = Some(name.clone());
@@ -188,7 +190,7 @@ impl ClusterReconciler {
         }
         let is_repair = matches!(action, ClusterAction::RepairMetadata(_));
         // Once the cache shows a prepared member, the same action is about the next one.
-        let is_next = action == ClusterAction::PrepareMember
+        let is_next = action.creates_waiting_member()
             && cached.members.iter().any(|m| Some(&m.member.name) == created.as_ref());
         match result {
             Ok(Outcome::Outdated) | Err(_) if action.is_non_blocking() => {}
@@ -218,5 +220,5 @@ impl ClusterReconciler {
 }
 
 fn creates_member(action: &ClusterAction) -> bool {
-    matches!(action, ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember)
+    matches!(action, ClusterAction::CreateMember { .. }) || action.creates_waiting_member()
 }

@@ -28,9 +28,7 @@ impl NonBlockingActions {
         let (backoff, done) = self.0.entry(key.clone()).or_default();
         match result {
             // Each of these creates another member. The short backoff bounds a loop with a policy that changes them.
-            Ok(Outcome::Done) if done.is_some() && *action == ClusterAction::PrepareMember => {
-                backoff.outdated(now)
-            }
+            Ok(Outcome::Done) if done.is_some() && action.creates_waiting_member() => backoff.outdated(now),
             // The same action twice in a row: something reverted the first write.
             Ok(Outcome::Done) if done.as_ref() == Some(action) => {
                 let what = match action {

@@ -22,6 +22,9 @@ pub fn member_trouble(facts: &MemberFacts, reason: Option<Reason>) -> Option<Rea
             "the member's data was in the memory of a Pod that is gone. The member is replaced if the others hold a quorum"
         }
         Reason::Paused => "the cluster is scaled to zero. The member's data is kept",
+        Reason::WaitingToJoin if facts.member.trial.is_some() => {
+            "this is a trial of an edit that was rolled back. The member never joins, and the operator deletes it"
+        }
         Reason::WaitingToJoin => "etcd starts when the members before this one have joined",
         Reason::RemovedFromEtcd => "etcd no longer lists this member",
         Reason::PodEnded => {

@@ -17,8 +17,9 @@ use crate::{
     topics::{
         halt::is_halted,
         maintenance::nospace,
-        rollout::{drift::due, plan},
+        rollout::{drift::due, needed, plan},
         tls::rotation,
+        window,
     },
 };
 
@@ -39,7 +40,8 @@ pub enum QueuePhase {
 
 /// None if the cluster neither waits nor counts: nothing is due, the rollout is stuck, or its first restart is urgent.
 pub fn rollout(s: &ClusterSituation) -> Option<QueuePhase> {
-    if s.restarting().is_none() && (s.is_outside_window() || s.staying().all(|m| due(s, m).is_none())) {
+    if s.restarting().is_none() && (window::holds_all_restarts(s) || s.staying().all(|m| due(s, m).is_none()))
+    {
         return None;
     }
     let fails = |m: &MemberFacts| m.is_refused() || m.trouble().is_some();
@@ -49,8 +51,11 @@ pub fn rollout(s: &ClusterSituation) -> Option<QueuePhase> {
     // A move restarts only one member.
     let moves = s.members.iter().any(|m| due(s, m) == Some(Reason::VoterMoves));
     // A member in memory is deleted instead of restarted.
-    let has_begun =
-        |m: &MemberFacts| s.is_restarting(m) || !m.member.stays() || (due(s, m).is_none() && !moves);
+    let is_done = |m: &MemberFacts| match s.is_outside_window() {
+        true => needed::restart(s, m).is_none(),
+        false => due(s, m).is_none() && !moves,
+    };
+    let has_begun = |m: &MemberFacts| s.is_restarting(m) || !m.member.stays() || is_done(m);
     if s.members.iter().any(has_begun) {
         return Some(QueuePhase::Running);
     }

@@ -13,6 +13,7 @@ use crate::{
         membership::bootstrap,
         rollout::{budget, rollback, upgrade, volume_replacement},
         tls::rotation,
+        window,
     },
 };
 
@@ -56,6 +57,7 @@ pub(crate) fn resolve(s: &ClusterSituation) -> Option<Resolution> {
         );
     }
     let mut next = Blueprint { tls, ..s.cluster.blueprint.clone() };
+    window::apply(s, &mut next);
     let version = upgrade::apply(s, &mut next);
     let rolled_back = rollback::message(s, next.version);
     let storage = volume_replacement::apply(s, &mut next);

@@ -1,4 +1,6 @@
 //! What waits for the maintenance window: a new version, new volumes, the move of a voter, and each restart of a working member for a changed spec.
+//!
+//! A restart that cannot wait carries none of these along: the member keeps its revision.
 
 use std::time::Duration;
 
@@ -7,39 +9,56 @@ use crate::{
     etcd::Alarm,
     evidence::{
         crowding::{self, Way},
-        revoked,
         volume_drift::is_to_be_replaced,
     },
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
+    spec::Blueprint,
     topics::{
         maintenance::nospace,
-        rollout::{drift, upgrade},
+        rollout::{drift, needed, upgrade},
         tls::rotation,
     },
-    window::MaintenanceWindow,
+    window::{MaintenanceWindow, UrgentNeeds},
 };
 
-/// Whether the window does not apply, because a rollout may end or prevent an outage, or a user has asked for it now.
+/// Whether the window does not apply: a user decides when Pods restart, or members run two minors, which etcd is not meant to do
+/// for long.
 pub fn is_lifted(s: &ClusterSituation) -> bool {
-    let (Some(target), recorded) = (s.target(), &s.cluster.recorded) else { return true };
-    let needs_space = nospace::near_quota(s).is_some();
     let minor = |m: &MemberFacts| m.member.blueprint.version.map(|version| version.minor);
     let cannot_wait = |m: &MemberFacts| {
-        let has = &m.member.blueprint;
-        // etcd is not meant to run two minors for long.
-        s.staying().any(|other| minor(other) != minor(m))
-            || (needs_space && (super::rollout::pod_budget::awaits_higher_quota(s, m) || has.size < target.size))
-            // Clients may have moved to a new CA already.
-            || (has.tls.stages() == target.tls.stages() && drift::certificates_differ(s, &has.tls, &target.tls))
-            || drift::is_restart_requested(s, m)
-            || revoked::wants_restart(s, m)
+        s.staying().any(|other| minor(other) != minor(m)) || drift::is_restart_requested(s, m)
     };
-    !s.cluster.is_rolling_update
-        || s.staying().any(cannot_wait)
-        || s.has_alarm(Alarm::NoSpace)
-        || recorded.tls_repair.is_some()
-        || !rotation::expiring(s).is_empty()
+    s.target().is_none() || !s.cluster.is_rolling_update || s.staying().any(cannot_wait)
+}
+
+/// What must not wait for the window.
+pub fn urgent_needs(s: &ClusterSituation) -> UrgentNeeds {
+    UrgentNeeds {
+        space: s.has_alarm(Alarm::NoSpace) || nospace::near_quota(s).is_some(),
+        certificates: s.cluster.recorded.tls_repair.is_some() || !rotation::expiring(s).is_empty(),
+    }
+}
+
+/// Whether the window is closed, and no member has to restart meanwhile.
+pub(crate) fn holds_all_restarts(s: &ClusterSituation) -> bool {
+    s.is_outside_window() && s.staying().all(|m| needed::restart(s, m).is_none())
+}
+
+/// The target, if it keeps its Pod settings until the window opens. A member in memory restarts through a successor, which gets
+/// the whole target.
+fn kept_for_memory(s: &ClusterSituation) -> Option<&Blueprint> {
+    let target =
+        s.followed().filter(|target| s.is_outside_window() && target.pod != s.cluster.blueprint.pod)?;
+    let rests = |m: &MemberFacts| m.member.memory && m.member.blueprint.pod == target.pod && !m.has_failed();
+    s.staying().all(rests).then_some(target)
+}
+
+/// Takes the Pod settings out of `next` that must not become the target yet.
+pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) {
+    if let Some(kept) = kept_for_memory(s) {
+        (next.pod, next.wal, next.max_request) = (kept.pod.clone(), kept.wal, kept.max_request);
+    }
 }
 
 /// The time until the window opens.
@@ -61,7 +80,9 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<ReasonMessage> {
             false => drift::due(s, m).map(|why| format!("a restart of {} ({why})", m.member.name)),
         };
     let version = upgrade::awaits_window(s).map(|version| format!("etcd {version}"));
-    let pending: Vec<String> = version.into_iter().chain(s.staying().filter_map(of_member)).collect();
+    let settings = kept_for_memory(s).map(|_| "the new Pod settings".to_owned());
+    let pending: Vec<String> =
+        version.into_iter().chain(settings).chain(s.staying().filter_map(of_member)).collect();
     let message = format!(
         "the maintenance window {when}. Pending: {}. To roll out now, remove updateStrategy.maintenanceWindow",
         pending.join(", ")

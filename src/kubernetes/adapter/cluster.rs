@@ -1,7 +1,7 @@
 //! Implements [`KubeWrites`]: the actions on an EtcdCluster and its set of EtcdMembers, statuses, and Events. A write fails
 //! if the object differs from the cached version.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use etcd_operator_api::{EtcdCluster, EtcdDefrag, EtcdMember, labels, names};
 use etcd_operator_core::{
@@ -60,7 +60,9 @@ impl KubeWrites for Kubernetes {
                     Some(_) => this.admit_member(&member(key, name, uid)).await,
                     None => Ok(Outcome::Outdated),
                 },
-                ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember => {
+                ClusterAction::CreateMember { .. }
+                | ClusterAction::PrepareMember
+                | ClusterAction::CreateTrial { .. } => {
                     let Some(cluster) = this.with_target(&key, target.as_ref()) else {
                         return Ok(Outcome::Outdated);
                     };
@@ -230,9 +232,15 @@ impl Kubernetes {
         action: &ClusterAction,
         name: &MemberName,
     ) -> ActionResult {
-        let Some(target) = revision::of(cluster) else {
-            return Ok(Outcome::Outdated);
+        let (target, waiting) = match action {
+            ClusterAction::CreateTrial { revision } => (
+                revision::for_trial(cluster).map(Cow::Owned),
+                Some(format!("{}{revision}", labels::TRIAL_OF)),
+            ),
+            ClusterAction::PrepareMember => (revision::of(cluster), Some("true".to_owned())),
+            _ => (revision::of(cluster), None),
         };
+        let Some(target) = target else { return Ok(Outcome::Outdated) };
         // CRDs that are older than this operator prune the TLS fields. A member must never start without its certificates.
         let others = self.0.stores.members_of(&key.namespace, &key.uid);
         // If there are members, go by them: the spec is ahead of them while TLS is turned on or off.
@@ -249,13 +257,18 @@ impl Kubernetes {
         let seed = *action == ClusterAction::CreateMember { seed: true };
         let new = NewMember { name: name.as_str(), seed };
         let mut member = resources::member(cluster, &target, new).map_err(build_failure)?;
-        if *action == ClusterAction::PrepareMember {
-            member.annotations_mut().insert(labels::WAITING.to_owned(), "true".to_owned());
+        if let Some(waiting) = waiting {
+            member.annotations_mut().insert(labels::WAITING.to_owned(), waiting);
         }
         match self.0.writer.create(Failpoint::CreateMember, &member).await? {
             Created::New(_) => {
                 let (reason, message) = if seed {
                     (Reason::SeedCreated, "which forms the cluster")
+                } else if matches!(action, ClusterAction::CreateTrial { .. }) {
+                    (
+                        Reason::MemberCreated,
+                        "whose trial Pod shows whether the spec can start. It never joins",
+                    )
                 } else {
                     (Reason::MemberCreated, "which joins as learner")
                 };
@@ -339,7 +352,7 @@ impl Kubernetes {
         if has_new_metadata {
             change["metadata"]["annotations"][labels::METADATA_GENERATION] = json!(generation.to_string());
         }
-        if matches!(part, Part::Pod | Part::Irreversible) && changes {
+        if matches!(part, Part::Pod | Part::Irreversible | Part::Quota | Part::Certificates) && changes {
             change["metadata"]["annotations"][labels::POD_GENERATION] = json!(generation.to_string());
         }
         let permit = permit.map(|permit| permit.stored_at(generation));

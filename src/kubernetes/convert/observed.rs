@@ -27,7 +27,8 @@ use crate::{
     convert::{
         adoption, crl, generation, helper_pod,
         pod_status::{
-            injected_trouble, is_ready, is_running, own, termination_message, trouble, unready_injected,
+            awaits_instruction, injected_trouble, is_ready, is_running, own, termination_message, trouble,
+            unready_injected,
         },
         recovery, restore_in_place, target,
         time::from_api,
@@ -69,6 +70,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         replicas: usize::try_from(object.spec.replicas).unwrap_or_default(),
         blueprint,
         has_quota: object.spec.options.as_ref().is_some_and(|options| options.quota_backend_bytes.is_some()),
+        edit_may_block_setup: resources::revision::may_block_setup(object),
         never_compacts: (object.spec.options.as_ref())
             .and_then(|options| options.auto_compaction_retention.as_deref())
             .is_some_and(is_zero_retention),
@@ -245,17 +247,19 @@ pub fn member(object: &EtcdMember) -> MemberView {
     let data_uid = resources::data_uid(object).map(Into::into);
     let (pvc_uid, pod_uid) =
         if memory { (None, data_uid) } else { (data_uid, status.pod_uid.clone().map(Into::into)) };
+    let is_unlisted = object.spec.initial_cluster.is_empty()
+        && !object.spec.bootstrap
+        && !adopted
+        && status.member_id.is_none();
+    let waiting = object.annotations().get(labels::WAITING).filter(|_| is_unlisted);
     MemberView {
         name: object.name_any().into(),
         uid: uid(object),
         peer_url: resources::peer_url(object).into(),
         seed: object.spec.bootstrap && !adopted,
         adopted,
-        waiting: object.annotations().contains_key(labels::WAITING)
-            && object.spec.initial_cluster.is_empty()
-            && !object.spec.bootstrap
-            && !adopted
-            && status.member_id.is_none(),
+        waiting: waiting.is_some(),
+        trial: waiting.and_then(|value| value.strip_prefix(labels::TRIAL_OF)).map(str::to_owned),
         seed_cluster_id: ClusterId(resources::seed_cluster_id(object)),
         dormant: object.spec.dormant,
         memory,
@@ -358,6 +362,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_correct: is_selected(&object.metadata, owner),
         instruction,
+        waits_to_join: waiter.is_some_and(is_running) || container.is_some_and(awaits_instruction),
         reminders: waiter
             .filter(|waiter| is_running(waiter))
             .map(|_| u32::try_from(annotated_number(object, labels::JOIN_REMINDERS)).unwrap_or(u32::MAX)),

@@ -31,6 +31,12 @@ pub(crate) fn is_running(container: &ContainerStatus) -> bool {
     container.state.as_ref().is_some_and(|state| state.running.is_some())
 }
 
+/// Whether the kubelet would create etcd's container, if the Pod had a join instruction.
+pub(crate) fn awaits_instruction(container: &ContainerStatus) -> bool {
+    let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
+    waiting.and_then(|waiting| waiting.message.as_deref()).is_some_and(is_held)
+}
+
 /// The kubelet waits only a second for its watch of a Secret or ConfigMap. Then it reports this error, and tries again.
 fn awaits_cache(message: &str) -> bool {
     ["failed to sync secret cache", "failed to sync configmap cache"].iter().any(|it| message.contains(it))

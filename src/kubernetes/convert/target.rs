@@ -1,14 +1,14 @@
 //! Converts the target, and what is recorded with it, between core's values and the status.
 
-use std::{cell::LazyCell, iter::once_with};
+use std::{cell::LazyCell, iter::once_with, time::Duration};
 
 use etcd_operator_api::{
     BrokenLinkStatus, EtcdCluster, EtcdClusterStatus, EtcdOptions, LastGoodStatus, ObservedClusterSpec,
-    RetryStatus, RollbackStatus, VolumeReplacementStatus, bytes,
+    RetryAwaits, RetryStatus, RollbackStatus, VolumeReplacementStatus, bytes,
 };
 use etcd_operator_core::{
     disk::DEFAULT_QUOTA,
-    record::{BrokenLink, ClusterRecord, Derived, LastGood, Retry, Rollback},
+    record::{Awaits, BrokenLink, ClusterRecord, Derived, LastGood, Retry, Rollback},
     spec::Blueprint,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -36,6 +36,13 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
             generation: retry.generation.unsigned_abs(),
             attempts: retry.attempts.unsigned_abs(),
             after: from_api(&retry.after),
+            awaits: retry.awaits.map(|awaits| match awaits {
+                RetryAwaits::TrialPod => Awaits::TrialPod,
+                RetryAwaits::SpareVoter => Awaits::SpareVoter,
+                RetryAwaits::Request => Awaits::Request,
+                RetryAwaits::Nothing => Awaits::Nothing,
+            }),
+            node_wait: retry.node_wait_seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
             crashed: retry.crashed,
         }),
         rollback: good.rollback.as_ref().map(|rollback| Rollback {
@@ -88,6 +95,13 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
                 generation: signed(retry.generation),
                 attempts: i32::try_from(retry.attempts).unwrap_or(i32::MAX),
                 after: to_api(retry.after),
+                awaits: retry.awaits.map(|awaits| match awaits {
+                    Awaits::TrialPod => RetryAwaits::TrialPod,
+                    Awaits::SpareVoter => RetryAwaits::SpareVoter,
+                    Awaits::Request => RetryAwaits::Request,
+                    Awaits::Nothing => RetryAwaits::Nothing,
+                }),
+                node_wait_seconds: retry.node_wait.map(|wait| signed(wait.as_secs())),
                 crashed: retry.crashed,
             }),
             rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
@@ -323,8 +337,14 @@ mod tests {
             member: "db-a".into(),
             why: "out of memory".into(),
         };
-        let retry =
-            Retry { generation: 7, attempts: 2, after: Time(1_767_225_600_000), crashed: Some(false) };
+        let retry = Retry {
+            generation: 7,
+            attempts: 2,
+            after: Time(1_767_225_600_000),
+            crashed: Some(false),
+            awaits: Some(Awaits::TrialPod),
+            node_wait: Some(Duration::from_secs(95)),
+        };
         let failed = LastGood { retry: Some(retry), rollback: Some(rollback), ..last_good };
         let mut record = ClusterRecord { last_good: Some(Box::new(failed)), ..accepting(&cluster) };
         let next = blueprint(&mut record);

@@ -44,10 +44,13 @@ pub fn with_part(member: &EtcdMember, target: &ObservedClusterSpec, part: Part) 
             has.extend(theirs);
         }
         Part::Irreversible => {
-            spec.tls = with_part(member_before, target, Part::Pod).spec.tls;
+            return with_part(&with_part(member_before, target, Part::Quota), target, Part::Certificates);
+        }
+        Part::Quota => {
             let quota = target.options.as_ref().and_then(|options| options.quota_backend_bytes);
             spec.options.get_or_insert_default().quota_backend_bytes = quota;
         }
+        Part::Certificates => spec.tls = with_part(member_before, target, Part::Pod).spec.tls,
         Part::Pod => {
             *spec = EtcdMemberSpec::from_target(had.cluster_name, had.cluster_token, target);
             spec.storage = had.storage;

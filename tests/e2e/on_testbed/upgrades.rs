@@ -254,7 +254,6 @@ mod slow {
         rolled_back(&scene, "3.6.99", 3).await;
         set_version(&scene, &version).await;
         assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
-        // Each retry makes two more Pods for the same member.
         assert_eq!(roll.restarted().len(), 1, "{:?}", roll.restarted());
         assert!(roll.fewest_up() >= 2);
         roll.one_permit_at_a_time();

@@ -94,7 +94,7 @@ pub async fn wait_unreachable(scene: &Scene, name: &str, test: impl Fn(&EtcdClus
 }
 
 /// Waits until the last edit of the cluster `db` has failed with this text, the failed member has its old settings, and all `n`
-/// members serve. The operator tries the edit again a minute after the failure, so what follows must allow for that.
+/// members serve. The operator may try the edit once more a minute after the failure, so what follows must allow for that.
 pub async fn rolled_back(scene: &Scene, text: &str, n: usize) {
     eventually("the edit is rolled back, and all members serve", 2 * LIMIT, async || {
         let (cluster, members) = (scene.get("db").await, scene.members().await);

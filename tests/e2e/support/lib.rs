@@ -251,6 +251,7 @@ impl Scene {
     /// The EtcdMembers of the namespace, oldest first.
     pub async fn members(&self) -> Vec<EtcdMember> {
         let mut members = self.api::<EtcdMember>().list(&ListParams::default()).await.unwrap().items;
+        members.retain(|m| !rollout::is_trial(m));
         // Waiting members are created in the same second as the seed.
         members.sort_by_key(|m| (m.creation_timestamp(), !m.spec.bootstrap, m.name_any()));
         members

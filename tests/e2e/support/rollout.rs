@@ -25,6 +25,11 @@ fn is_up(pod: &Pod) -> bool {
     ready && pod.metadata.deletion_timestamp.is_none()
 }
 
+/// Whether the member only has a trial Pod.
+pub fn is_trial(member: &EtcdMember) -> bool {
+    member.annotations().get(labels::WAITING).is_some_and(|value| value.starts_with(labels::TRIAL_OF))
+}
+
 impl Rollout {
     /// Starts to watch the only cluster of the namespace.
     pub async fn watch(scene: &Scene) -> Self {
@@ -44,9 +49,12 @@ impl Rollout {
         Self { pods, members, before, prefix: prefix.to_owned() }
     }
 
-    /// What was seen of the cluster's Pods.
+    /// What was seen of the cluster's Pods, without trial Pods.
     fn pods(&self) -> impl Iterator<Item = Observed<Pod>> {
-        self.pods.all().into_iter().filter(|seen| seen.object.name_any().starts_with(&self.prefix))
+        let members = self.members.all().into_iter().map(|seen| seen.object);
+        let trials: BTreeSet<String> = members.filter(is_trial).map(|m| m.name_any()).collect();
+        let counts = move |name: &String| name.starts_with(&self.prefix) && !trials.contains(name);
+        self.pods.all().into_iter().filter(move |seen| counts(&seen.object.name_any()))
     }
 
     /// The members whose Pod was replaced so far, in the order in which the old ones began to leave.

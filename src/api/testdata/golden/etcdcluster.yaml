@@ -178,7 +178,7 @@ status:
   lastGood:
     spec: *observed
     brokenLinks: [{from: example-b9d4q, to: example-x7k2p}]
-    retry: {generation: 7, attempts: 2, after: "2026-01-01T00:20:00Z", crashed: false}
+    retry: {generation: 7, attempts: 2, after: "2026-01-01T00:20:00Z", crashed: false, awaits: TrialPod, nodeWaitSeconds: 95}
     rollback: {generation: 7, revision: e0fbbb11fcaa8890, keepsMetadata: true, restartedAt: "2026-01-01T00:00:00Z", member: example-x7k2p, message: etcd ran out of memory}
   brokenLinks: [{from: example-x7k2p, to: example-b9d4q}]
   recoveredAt: "2026-01-01T00:00:00Z"

@@ -150,6 +150,7 @@ pub(crate) fn pod(n: u64) -> PodView {
         matches_spec: false,
         lacks_certificates: false,
         reminders: None,
+        waits_to_join: false,
         gated: false,
         awaits_injected: None,
         jwt_key: None,
@@ -205,6 +206,7 @@ pub(crate) fn voter(n: u64) -> MemberFacts {
             seed_cluster_id: CLUSTER,
             restored: None,
             waiting: false,
+            trial: None,
             dormant: false,
             memory: false,
             initial_cluster: if n == 0 { String::new() } else { alone(n) },
@@ -316,6 +318,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             replicas,
             blueprint: blueprint(),
             has_quota: false,
+            edit_may_block_setup: false,
             evacuate_after: None,
             pending_timeout: Duration::from_secs(900),
             auto_leader_transfer: true,
@@ -394,6 +397,8 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
         replacement_held: false,
         creation_held: false,
         waiting: vec![],
+        trials: vec![],
+        urgent_needs: Default::default(),
         removed: vec![],
         nodes: Default::default(),
         unschedulable_since: Default::default(),
@@ -516,6 +521,7 @@ pub(crate) fn remembered(s: &ClusterSituation) -> ClusterMemory {
 pub(crate) fn assessed(s: &ClusterSituation) -> ClusterSituation {
     let mut s = s.clone();
     etcd_operator_core::set_member_states(&mut s);
+    s.urgent_needs = etcd_operator_core::topics::window::urgent_needs(&s);
     s
 }
 

@@ -1,6 +1,12 @@
 //! When a paused rollout goes on.
 
-use etcd_operator_core::{nodes::NodesView, situation::*, version::EtcdVersion, view::*};
+use etcd_operator_core::{
+    action::{ClusterAction, ClusterDecision},
+    record::Retry,
+    situation::*,
+    version::EtcdVersion,
+    view::*,
+};
 
 use crate::{
     fixtures::*,
@@ -17,18 +23,21 @@ fn lasts(s: &mut ClusterSituation, every: u64) -> Option<u64> {
     found.map(|times| times * every)
 }
 
+fn retry_of(s: &mut ClusterSituation) -> &mut Retry {
+    s.cluster.recorded.last_good.as_mut().unwrap().retry.as_mut().unwrap()
+}
+
 #[test]
-fn the_spec_is_tried_again_at_doubling_intervals_and_gets_more_time() {
+fn a_spare_voter_retries_a_crash_once_and_gets_more_time() {
     let mut s = rolled_back();
-    for (interval, patience) in [(60, 120), (120, 240), (240, 480), (480, 900), (960, 900)] {
-        assert_eq!(lasts(&mut s, 60), Some(interval));
-        record(&mut s);
-        assert_eq!(restart(&mut s), 1);
-        stop(&mut s, 1, None);
-        assert_eq!(takes(s.clone()), Some(patience));
-        crash_loop(&mut s, 1);
-        assert_eq!(settle(&mut s), 1);
-    }
+    assert_eq!(lasts(&mut s, 60), Some(120));
+    record(&mut s);
+    assert_eq!(restart(&mut s), 1);
+    stop(&mut s, 1, None);
+    assert_eq!(takes(s.clone()), Some(900));
+    crash_loop(&mut s, 1);
+    assert_eq!((settle(&mut s), lasts(&mut s, 600)), (1, None));
+    assert!(!report(&s).progressing.message.contains("The operator tries"));
     edit(&mut s, |b| b.pod = "corrected".into());
     assert_eq!(s.cluster.recorded.last_good.unwrap().retry, None);
 }
@@ -55,47 +64,111 @@ fn no_attempt_after_a_crash_costs_a_write_and_none_follows_the_rollback_of_an_ea
     assert_eq!([lasts(&mut one_away, 60), lasts(&mut earlier, 60)], [None; 2]);
 }
 
-/// The only member has gone back, because its Pod had no node.
-fn only_member_had_no_node(nodes: NodesView) -> ClusterSituation {
-    let mut s = ClusterSituation { nodes, ..healthy(1) };
+/// A member gets the spec, finds no node, and goes back.
+fn fail_without_node(s: &mut ClusterSituation, why: &str) {
+    let n = restart(s);
+    stop(s, n, Some(PodFailure::Unschedulable(why.into())));
+    pass(s, 900);
+    assert_eq!(restart(s), n);
+    serve(s, n);
+    record(s);
+}
+
+fn had_no_node(voters: u64, why: &str) -> ClusterSituation {
+    let mut s = healthy(voters);
     edit(&mut s, bad);
-    restart(&mut s);
-    stop(&mut s, 0, Some(PodFailure::Unschedulable("no node".into())));
-    assert_eq!(takes(s.clone()), Some(45));
-    pass(&mut s, 45);
-    assert_eq!(settle(&mut s), 1);
+    fail_without_node(&mut s, why);
     s
 }
 
-#[test]
-fn the_only_member_tries_again_when_a_node_matches_or_else_after_ten_minutes() {
-    let mut unknown = only_member_had_no_node(NodesView::default());
-    assert_has(&report(&unknown).progressing.message, &["tries again later, which stops writes"]);
-    assert_eq!(lasts(&mut unknown, 60), Some(600));
-    let mut s = only_member_had_no_node(NodesView { none_for_target: true, ..NodesView::default() });
-    assert_has(&report(&s).progressing.message, &["tries again when a node matches"]);
-    assert_eq!(lasts(&mut s.clone(), 60), None);
-    pass(&mut s, 10);
-    s.nodes.none_for_target = false;
-    assert_eq!(lasts(&mut s, 1), Some(1));
+/// Creates the trial that the operator asks for. Its Pod is unschedulable for this reason.
+fn create_trial(s: &mut ClusterSituation, why: &str) {
+    let ClusterDecision::Act(ClusterAction::CreateTrial { revision }) = decide(s) else {
+        panic!("{:?}", decide(s))
+    };
+    let mut m = newcomer(9);
+    (m.member.waiting, m.member.trial, m.member.created) = (true, Some(revision), s.now);
+    let trouble = Some(PodFailure::Unschedulable(why.into()));
+    m.pod = Presence::Present(PodView { node: None, ip: None, trouble, ..idle_pod(9) });
+    s.trials.push(m);
+}
+
+/// The trial Pod starts, and its member is deleted.
+fn pass_trial(s: &mut ClusterSituation) {
+    let pod = pod_of(&mut s.trials[0]);
+    (pod.node, pod.trouble, pod.waits_to_join) = (Some("new".into()), None, true);
+    record(s);
+    assert!(deletes_trial(s));
+    s.trials.clear();
+    record(s);
+}
+
+fn deletes_trial(s: &ClusterSituation) -> bool {
+    matches!(decide(s), ClusterDecision::Act(ClusterAction::DeleteMember { name, .. }) if name.as_str() == "m9")
 }
 
 #[test]
-fn the_only_member_that_serves_again_awaits_the_backoff_that_an_outage_has_cut_short() {
-    let mut s = only_member_had_no_node(NodesView::default());
-    stop(&mut s, 0, Some(PodFailure::Unschedulable("no node".into())));
-    pass(&mut s, 45);
+fn a_pod_without_a_node_is_retried_only_after_a_trial_pod_has_started_and_only_once() {
+    for voters in [1, 2, 3] {
+        let mut s = had_no_node(voters, "Insufficient cpu");
+        create_trial(&mut s, "Insufficient cpu");
+        assert_has(&report(&s).progressing.message, &["when a trial Pod has started"]);
+        assert_eq!((lasts(&mut s, 600), decide(&s)), (None, ClusterDecision::Settled));
+        pass_trial(&mut s);
+        fail_without_node(&mut s, "Insufficient cpu");
+        assert_eq!((lasts(&mut s, 600), decide(&s)), (None, ClusterDecision::Settled));
+    }
+}
+
+#[test]
+fn a_trial_pod_gives_way_to_a_voter_and_to_another_spec() {
+    let mut s = had_no_node(3, "Insufficient cpu");
+    create_trial(&mut s, "Insufficient cpu");
+    let mut evicted = s.clone();
+    stop(&mut evicted, 2, Some(PodFailure::Unschedulable("Insufficient cpu".into())));
+    edit(&mut s, |b| b.pod = "corrected".into());
+    assert!(deletes_trial(&evicted) && deletes_trial(&s));
+}
+
+#[test]
+fn no_trial_pod_speaks_for_a_member_that_its_volume_ties_to_a_full_node() {
+    let why = "0/2 nodes are available: 1 Insufficient cpu, 1 node(s) had volume node affinity conflict.";
+    let mut s = had_no_node(1, why);
+    assert_eq!((lasts(&mut s, 600), decide(&s)), (None, ClusterDecision::Settled));
+}
+
+#[test]
+fn a_spare_voter_retries_if_an_anti_affinity_keeps_the_trial_pod_out() {
+    for (voters, retries) in [(3, true), (1, false)] {
+        let mut s = had_no_node(voters, "Insufficient cpu");
+        create_trial(&mut s, "3 node(s) didn't match pod anti-affinity rules");
+        assert_eq!(lasts(&mut s, 60).is_some(), retries);
+    }
+}
+
+#[test]
+fn the_rollout_pauses_again_if_the_only_member_serves_before_a_retry_in_an_outage_has_reached_it() {
+    let mut s = had_no_node(1, "no node");
+    crash_loop(&mut s, 0);
+    record(&mut s);
     serve(&mut s, 0);
     assert_eq!((s.rollback(), next(&s)), (None, None));
-    pass(&mut s, 600);
-    assert_eq!(next(&s), Some(0));
+    record(&mut s);
+    assert_eq!((lasts(&mut s, 600), next(&s)), (None, None));
 }
 
 #[test]
-fn a_pause_that_15dba874_has_recorded_never_stops_the_only_member() {
-    let mut s = only_member_had_no_node(NodesView::default());
-    s.cluster.recorded.last_good.as_mut().unwrap().retry.as_mut().unwrap().crashed = None;
-    assert_eq!((lasts(&mut s, 600), next(&s)), (None, None));
+fn the_retry_that_an_earlier_release_has_planned_needs_a_trial_pod_too() {
+    let mut s = had_no_node(1, "no node");
+    retry_of(&mut s).awaits = None;
+    let mut older = s.clone();
+    retry_of(&mut older).crashed = None;
+    assert_eq!((lasts(&mut older, 600), decide(&older)), (None, ClusterDecision::Settled));
+    assert_eq!(decide(&s), ClusterDecision::Settled, "before the time that it has planned");
+    assert_eq!(lasts(&mut s, 600), None);
+    create_trial(&mut s, "no node");
+    pass_trial(&mut s);
+    assert_eq!(next(&s), Some(0));
 }
 
 #[test]

@@ -110,7 +110,7 @@ pub(crate) fn next(s: &ClusterSituation) -> Option<usize> {
 /// Carries out the next update, which must be a restart, up to the creation of the new Pod. Returns the member.
 pub(crate) fn restart(s: &mut ClusterSituation) -> usize {
     let ClusterDecision::Act(ClusterAction::UpdateMember {
-        part: part @ (Part::Pod | Part::Irreversible),
+        part: part @ (Part::Pod | Part::Irreversible | Part::Quota),
         permit,
         ..
     }) = decide(s)

@@ -155,6 +155,12 @@ impl World {
                 self.start(n);
                 self.restarts += 1;
             }
+            ClusterDecision::Act(ClusterAction::UpdateMember { name, part: Part::Certificates, .. }) => {
+                let n = self.s.members.iter().position(|m| m.member.name == name).unwrap();
+                self.s.members[n].member.blueprint.tls = self.s.target().unwrap().tls.clone();
+                self.start(n);
+                self.restarts += 1;
+            }
             ClusterDecision::Act(ClusterAction::PutPdb { min_available, .. }) => {
                 self.s.pdb = PdbState::Present { min_available, right: true };
             }

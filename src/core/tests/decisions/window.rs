@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use etcd_operator_core::{
-    action::{ClusterDecision, Wait},
+    action::{ClusterAction, ClusterDecision, Part, Wait},
+    certificates::{ClientCertificate, CrlView, Port, Signed},
     memory::idle::is_idle,
     reason::Reason,
     situation::ClusterSituation,
@@ -14,13 +15,29 @@ use etcd_operator_core::{
     window::MaintenanceWindow,
 };
 
-use crate::{fixtures::*, steps::*};
+use crate::{
+    fixtures::*,
+    steps::*,
+    tls_rotation::{World, by, renewed},
+};
 
 const DAY: u64 = 86_400;
 
+fn closed() -> MaintenanceWindow {
+    MaintenanceWindow::Closed { opens: NOW + Duration::from_secs(DAY), text: "noon".into() }
+}
+
+fn upgrade_and_resize(b: &mut Blueprint) {
+    (b.pod, b.version) = ("new".into(), Some(EtcdVersion::new(3, 7, 3)));
+}
+
+fn have_no_edit(s: &ClusterSituation) -> bool {
+    let had = blueprint();
+    s.members.iter().all(|m| (&m.member.blueprint.pod, m.member.blueprint.version) == (&had.pod, had.version))
+}
+
 fn edited(change: fn(&mut Blueprint)) -> ClusterSituation {
-    let window = MaintenanceWindow::Closed { opens: NOW + Duration::from_secs(DAY), text: "noon".into() };
-    let mut s = ClusterSituation { window, ..healthy(3) };
+    let mut s = ClusterSituation { window: closed(), ..healthy(3) };
     edit(&mut s, change);
     s
 }
@@ -44,8 +61,7 @@ fn settings_versions_and_volumes_wait_without_polling_or_a_deadline() {
 
 #[test]
 fn cures_scaling_and_requested_restarts_do_not_wait() {
-    let pending = edited(|b| b.pod = "more memory".into());
-    let mut s = pending.clone();
+    let mut s = edited(|b| b.pod = "more memory".into());
     stop(&mut s, 2, Some(PodFailure::OutOfMemory));
     assert_eq!(settle(&mut s), 0, "one crash may be an accident");
     crash_loop(&mut s, 2);
@@ -56,14 +72,114 @@ fn cures_scaling_and_requested_restarts_do_not_wait() {
 
     s.cluster.restart = Some("now".into());
     assert!(is_lifted(&s));
+}
 
-    let mut s = pending;
+#[test]
+fn a_larger_quota_for_a_full_database_takes_no_edit_along() {
+    let mut s = edited(upgrade_and_resize);
+    s.cluster.has_quota = true;
+    edit(&mut s, |b| b.quota *= 2);
+    assert_eq!(settle(&mut s), 0, "the database has room");
     fill(&mut s, 2_000);
     s.compaction = etcd_operator_core::history::Compaction::FullOfKeys;
     assert!(!is_lifted(&s));
-    s.cluster.has_quota = true;
-    edit(&mut s, |b| b.quota *= 2);
-    assert!(is_lifted(&s));
+    assert_eq!((settle(&mut s), have_no_edit(&s)), (3, true));
+}
+
+#[test]
+fn a_new_ca_takes_no_edit_along() {
+    for port in Port::ALL {
+        let [mut waits, mut unedited] = [(); 2].map(|()| World::running(port, by("o", "o")));
+        waits.s.window = closed();
+        edit(&mut waits.s, upgrade_and_resize);
+        for world in [&mut waits, &mut unedited] {
+            world.take(renewed(by("n", "n")));
+            world.settle();
+        }
+        assert!(waits.restarts >= 3 && have_no_edit(&waits.s), "{port:?}");
+        assert_eq!((waits.restarts, waits.trusted()), (unedited.restarts, unedited.trusted()));
+    }
+}
+
+/// Three members with mTLS outside their window.
+fn with_mtls() -> ClusterSituation {
+    ClusterSituation { window: closed(), ..World::running(Port::Client, by("o", "o")).s }
+}
+
+fn remove_client(s: &mut ClusterSituation) {
+    let until = NOW + Duration::from_secs(DAY);
+    let revoked = ClientCertificate { client: "app".into(), serial: "1".into(), until, revoked: Some(NOW) };
+    let crl = CrlView { stored: Signed::Present(vec![revoked]), is_intact: true, ..CrlView::default() };
+    s.cluster.tls.crl = Some(crl.into());
+    record(s);
+}
+
+/// Carries out the restarts for a removed client. No member may get another spec at any step of its restart.
+fn restart_for_client(s: &mut ClusterSituation) -> usize {
+    let mut restarts = 0;
+    while let Some(n) = next(s) {
+        assert!(!is_lifted(s));
+        let ClusterDecision::Act(ClusterAction::UpdateMember { part: Part::Restart, permit, .. }) = decide(s)
+        else {
+            panic!("{:?}", decide(s))
+        };
+        s.members[n].member.permit = permit;
+        assert_eq!(next(s), None, "before its eviction");
+        let pod = pod_of(&mut s.members[n]);
+        (pod.uid, pod.last_revocation) = (format!("restarted{n}").into(), Some(NOW));
+        stop(s, n, no_node());
+        assert_eq!(next(s), None, "while it is down");
+        serve(s, n);
+        record(s);
+        restarts += 1;
+    }
+    restarts
+}
+
+#[test]
+fn a_removed_client_takes_no_edit_along() {
+    let mut s = with_mtls();
+    edit(&mut s, upgrade_and_resize);
+    remove_client(&mut s);
+    assert_eq!(
+        (restart_for_client(&mut s), report(&s).progressing.reason),
+        (3, Reason::OutsideMaintenanceWindow)
+    );
+}
+
+#[test]
+fn a_removed_client_neither_ends_a_rollback_nor_takes_a_healthy_member_back() {
+    let mut s = ClusterSituation { window: MaintenanceWindow::Open, ..with_mtls() };
+    edit(&mut s, |b| b.pod = "new".into());
+    assert_eq!(step(&mut s), Some("RollMember"));
+    let failed = restart(&mut s);
+    crash_loop(&mut s, failed);
+    s.window = closed();
+    assert_eq!(settle(&mut s), 1);
+    pass(&mut s, 3_600);
+    remove_client(&mut s);
+    assert_eq!((restart_for_client(&mut s), s.rollback().is_some()), (3, true));
+}
+
+#[test]
+fn with_on_delete_a_removed_client_restarts_no_member_whatever_the_window() {
+    let mut s = with_mtls();
+    s.cluster.is_rolling_update = false;
+    remove_client(&mut s);
+    assert_eq!(next(&s), None);
+    edit(&mut s, |b| b.pod = "new".into());
+    assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::UpdateMember { permit: None, .. })));
+}
+
+#[test]
+fn the_successor_of_a_member_in_memory_gets_no_waiting_edit() {
+    let mut s = ClusterSituation { window: closed(), ..healthy(3) };
+    s.members.iter_mut().for_each(|m| m.member.memory = true);
+    edit(&mut s, |b| b.pod = "new".into());
+    assert_eq!(target(&s), blueprint());
+    assert_has(&report(&s).progressing.message, &["opens at noon", "the new Pod settings"]);
+    pass(&mut s, DAY);
+    assert_eq!(target(&s).pod, "new");
 }
 
 fn no_node() -> Option<PodFailure> {
@@ -96,13 +212,13 @@ fn an_edit_does_not_wait_for_the_window_once_the_quorum_has_failed_without_it() 
 }
 
 #[test]
-fn nospace_lifts_the_window_for_any_edit_and_a_broken_link_does_not() {
+fn neither_nospace_nor_a_broken_link_lets_an_edit_through() {
     let mut s = edited(|b| b.pod = "compaction".into());
     crate::links::read(&mut s, &[(1, 2), (2, 1)], NOW);
     pass(&mut s, 600);
     assert!(!s.cluster.recorded.broken_links.is_empty() && !is_lifted(&s) && settle(&mut s) == 0);
     raise(&mut s, "NOSPACE");
-    assert!(is_lifted(&s));
+    assert!(!is_lifted(&s) && next(&s).is_none());
 }
 
 #[test]

@@ -352,8 +352,15 @@ impl Operator {
                 Some(ApiCall::CreateMember {
                     seed: *action == ClusterAction::CreateMember { seed: true },
                     waiting: *action == ClusterAction::PrepareMember,
+                    trial: None,
                     version: target.and_then(|target| target.blueprint.version),
                 })
+            }
+            ClusterAction::CreateTrial { revision } => {
+                let cluster = &self.cache.cluster.as_ref()?.as_ref()?.view;
+                let (version, target) = (cluster.blueprint.version, cluster.recorded.target.clone()?);
+                let trial = Some(Box::new((revision.clone(), Blueprint { version, ..target.blueprint })));
+                Some(ApiCall::CreateMember { seed: false, waiting: true, trial, version })
             }
             ClusterAction::StageMember => self.cache.cluster.as_ref()?.as_ref()?.stage_member(),
             ClusterAction::Adopt { name, .. } => {
@@ -379,6 +386,8 @@ impl Operator {
                     Part::Metadata => Blueprint { metadata: target.metadata, ..has },
                     Part::Size => Blueprint { size: target.size, ..has },
                     Part::Irreversible => Blueprint { quota: target.quota, tls: target.tls, ..has },
+                    Part::Quota => Blueprint { quota: target.quota, ..has },
+                    Part::Certificates => Blueprint { tls: target.tls, ..has },
                     Part::Pod => Blueprint {
                         size: has.size,
                         class: has.class,

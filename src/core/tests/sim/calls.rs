@@ -38,6 +38,8 @@ pub(crate) enum ApiCall {
     CreateMember {
         seed: bool,
         waiting: bool,
+        /// The digest and the settings of a trial.
+        trial: Option<Box<(String, Blueprint)>>,
         /// That of the target which the operator saw. Another may be recorded when the request arrives.
         version: Option<EtcdVersion>,
     },

@@ -186,11 +186,15 @@ impl World {
         self.log(|| format!("user: {}", super::story::spec(&spec)));
         if spec.differs_reversibly(&self.spec()) || spec.metadata != self.spec().metadata {
             self.start_yardstick_over();
+            self.load().yardstick.attempts = Default::default();
         }
         if spec.pod != self.spec().pod {
             self.load().yardstick.replaced = (self.spec().pod, self.now);
         }
-        self.server.edit_cluster(|c| (c.view.blueprint, c.view.has_quota) = (spec, has_quota));
+        self.server.edit_cluster(|c| {
+            c.view.edit_may_block_setup = !spec.pod.starts_with(MEMORY);
+            (c.view.blueprint, c.view.has_quota) = (spec, has_quota);
+        });
     }
 
     fn take_back(&mut self) {

@@ -245,6 +245,7 @@ impl Server {
             replicas,
             blueprint: blueprint_of("t"),
             has_quota: true,
+            edit_may_block_setup: false,
             evacuate_after: None,
             pending_timeout: Duration::from_secs(300),
             auto_leader_transfer: true,

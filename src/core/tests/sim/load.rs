@@ -165,6 +165,9 @@ impl World {
     /// The Pod has a node, and its status never says why it does not start. Returns whether that is news.
     fn hang(&mut self, pod: &PodObj) -> Option<bool> {
         let news = pod.view.node.is_none();
+        if news && self.awaits_own_node(pod) {
+            return self.delay_pod(pod);
+        }
         if news {
             self.server.edit_pod(pod.m, |p| (p.view.node, p.view.trouble) = (Some("node".into()), None));
         }

@@ -2,12 +2,12 @@
 //! of its own.
 //!
 //! Beside the properties of those schedules: no member leaves a node before its time, none stays on a cordoned node for good, and
-//! a healthy cluster begins no rollout while the window is closed. The window stays closed during the cure.
+//! no working member gets another revision while the window is closed, whatever it restarts for. The window stays closed during the cure.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use etcd_operator_core::{
-    action::ClusterAction,
+    action::{ClusterAction, Part},
     etcd::Alarm,
     health,
     memory::ClusterMemory,
@@ -114,7 +114,7 @@ impl World {
                 let serves = s.member(name).is_some_and(|m| m.probe.serves());
                 self.coverage.hit("evacuation", if serves { "successor first" } else { "after a drain" });
             }
-            ClusterAction::UpdateMember { name, permit: Some(_), .. } if calendar.closed => {
+            ClusterAction::UpdateMember { name, part, permit: Some(_), .. } if calendar.closed => {
                 let target = s.target().unwrap();
                 let is_well = |m: &MemberFacts| {
                     m.probe.serves()
@@ -131,6 +131,19 @@ impl World {
                     }) && !health::broken_links(s).is_empty()
                 });
                 let is_requested = s.members.iter().any(|m| m.member.restart != s.cluster.restart);
+                let carries_edit = |m: &MemberFacts| {
+                    let has = &m.member.blueprint;
+                    let has_minor = |other: &MemberFacts| {
+                        other.member.blueprint.version.map(|it| it.minor) == has.version.map(|it| it.minor)
+                    };
+                    *part == Part::Pod
+                        && m.probe.serves()
+                        && s.revision().is_some_and(|next| next.differs_reversibly(has))
+                        && s.members.iter().all(has_minor)
+                };
+                if s.member(name).is_some_and(carries_edit) && !is_requested && !is_suspect {
+                    self.violated(|| format!("{name} gets an edit outside the window"));
+                }
                 if s.members.iter().all(is_well)
                     && !is_requested
                     && !s.has_alarm(Alarm::NoSpace)

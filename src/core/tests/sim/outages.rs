@@ -159,12 +159,7 @@ impl World {
             }
             Event::Class => self.edit_rest(|spec| spec.class = Some("other".into())),
             Event::Grow => self.server.edit_cluster(|c| c.view.replicas = (c.view.replicas + 2).min(7)),
-            Event::Restart => {
-                let request = format!("at {:?}", self.now);
-                self.server.edit_cluster(|c| c.view.restart = Some(request));
-                self.load().yardstick.requested = self.server.members.iter().map(|o| o.m).collect();
-                self.start_yardstick_over();
-            }
+            Event::Restart => self.request_restart(),
             Event::Window => self.toggle_window(),
             Event::Full => {
                 let quota = self.server.pods.iter().map(|p| p.made_from.quota).min().unwrap_or(0);
@@ -240,6 +235,7 @@ impl World {
         }
         let mut since = self.now;
         let has_converged = self.run_until(ARRIVES_WITHIN, |w| {
+            w.follow_advice();
             since = if w.has_converged() { since } else { w.now };
             w.now.since(since) > Duration::from_secs(20)
         });
@@ -273,6 +269,7 @@ impl World {
         events.retain(|(n, ..)| only.is_none_or(|only| only.contains(n)));
         self.log(|| format!("world: {voters} voters, {seconds} s for {delay:?}, {events:?}"));
         self.begin_outages(voters, delay, seconds);
+        self.choose_platform();
         for (_, event, wait) in &events {
             self.happen(*event);
             self.wait(*wait);
@@ -290,8 +287,15 @@ mod scripts {
     /// Each event is followed by so many seconds.
     #[track_caller]
     fn run(voters: usize, events: &[(Event, u64)]) -> World {
+        run_slowly(voters, (Delay::Node, 0), events)
+    }
+
+    /// Likewise, and each Pod waits so many seconds for its own node, volume or image.
+    #[track_caller]
+    fn run_slowly(voters: usize, (delay, seconds): (Delay, u64), events: &[(Event, u64)]) -> World {
         let mut w = World::new(1, None, false);
-        w.begin_outages(voters, Delay::Node, 0);
+        w.begin_outages(voters, delay, seconds);
+        w.load().cloud.iter_mut().for_each(|cloud| cloud.has_node_for_each_pod = true);
         w.story = Some(Story::default());
         for (event, seconds) in events {
             w.happen(*event);
@@ -354,6 +358,71 @@ mod scripts {
             let mut w = run(3, &[(Window, 5), (Edit(NO_NODE), 60), (Pool(OLD), seconds), (Pool(OLD), 40)]);
             let all_run = w.etcd.processes.len() == 3;
             w.require(all_run, "the edit keeps a member down");
+        }
+    }
+
+    /// How often the members have got other Pod settings.
+    fn updates(w: &World) -> u64 {
+        let voters = w.server.members.iter().filter(|o| o.view.recorded.is_voter);
+        voters.map(|o| o.view.pod_generation.saturating_sub(1)).sum()
+    }
+
+    #[test]
+    fn an_edit_whose_pod_never_starts_stops_one_member_once() {
+        for voters in [1, 2, 3] {
+            for typo in [NO_NODE, NO_IMAGE, NO_SANDBOX] {
+                let mut w = run(voters, &[(Edit(typo), 7_200), (OperatorRestarts, 7_200)]);
+                let is_once = updates(&w) == 2;
+                w.require(is_once, "a member has tried the edit again");
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_with_which_etcd_crashes_is_retried_once_by_a_spare_voter() {
+        for (voters, attempts) in [(1, 1), (2, 1), (3, 2)] {
+            let mut w = run(voters, &[(Edit(CRASHES), 14_400)]);
+            let is_bounded = updates(&w) == 2 * attempts;
+            w.require(is_bounded, "the number of attempts is wrong");
+        }
+    }
+
+    #[test]
+    fn a_slow_disk_does_not_fail_a_good_edit() {
+        for voters in [1, 2] {
+            let mut w = run_slowly(voters, (Delay::Volume, 130), &[(Edit(NEW), 400)]);
+            let has_arrived = w.has_converged() && updates(&w) == voters as u64;
+            w.require(has_arrived, "the edit has cost more than one restart of each member");
+        }
+    }
+
+    #[test]
+    fn a_pod_starts_in_an_outage_although_each_waits_minutes_for_its_own_node() {
+        for voters in [1, 2, 3] {
+            run_slowly(voters, (Delay::Node, 200), &[(Edit(NEW), 0)]);
+            run_slowly(voters, (Delay::Node, 200), &[(Pool(OLD), 5), (Edit(NEW), 0)]);
+            for typo in [NO_NODE, NO_IMAGE] {
+                run_slowly(voters, (Delay::Node, 200), &[(Edit(typo), 5), (AllNodes, 5), (AllNodes, 0)]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_member_that_is_evicted_outside_the_window_keeps_its_revision_however_slow_its_disk() {
+        for voters in [1, 3] {
+            let events = [(Window, 5), (Edit(NEW), 60), (Node(0), 5), (Node(0), 600)];
+            let mut w = run_slowly(voters, (Delay::Volume, 130), &events);
+            let is_kept = updates(&w) == 0 && w.etcd.processes.len() == voters;
+            w.require(is_kept, "the edit has passed the window");
+        }
+    }
+
+    #[test]
+    fn a_larger_quota_takes_no_edit_past_the_window() {
+        for voters in [1, 3] {
+            let mut w = run(voters, &[(Window, 5), (Edit(NEW), 60), (Full, 600)]);
+            let is_kept = w.try_write() && w.server.pods.iter().all(|pod| pod.made_from.pod == OLD);
+            w.require(is_kept, "the alarm lasts, or the edit has passed the window");
         }
     }
 

@@ -470,7 +470,8 @@ fn an_upgrade_is_recorded_while_a_member_is_created() {
         let version = w.spec().version;
         upgrade(w);
         // The request of a previous operator process arrives.
-        w.late_writes.push((w.now, ApiCall::CreateMember { seed: false, waiting: false, version }));
+        w.late_writes
+            .push((w.now, ApiCall::CreateMember { seed: false, trial: None, waiting: false, version }));
         w.land_due();
         w.require(
             w.server.member(3).is_some_and(|o| o.view.blueprint.version == version),

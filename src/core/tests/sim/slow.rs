@@ -3,8 +3,7 @@
 //!
 //! Beside the properties of [`super::edits`]:
 //! - **Convergence.** After the last fault, with no further edit, a spec that works reaches every member. With one that does not,
-//!   every voter serves again. One or two voters may keep the last good spec if etcd has crashed with the new one: only another
-//!   outage could show that the cause has passed.
+//!   every voter serves again. The user requests a retry only where the [`super::yardstick`] allows the operator no other.
 //! - **Outages end.** Meanwhile, none lasts longer than two pending timeouts and eight new Pods take.
 //! - **A healthy member never goes back**.
 
@@ -56,8 +55,10 @@ pub(crate) struct Cloud {
     pub(crate) delays: BTreeMap<Delay, u64>,
     /// Whether each delay hits only half of the Pods.
     pub(crate) varies: bool,
+    /// Whether each Pod gets a node of its own, which goes with that Pod.
+    pub(crate) has_node_for_each_pod: bool,
     until: BTreeMap<(Uid, Delay), Time>,
-    /// When the node or the Secret comes that a member has asked for with these Pod settings. It comes also if that Pod is deleted, and
+    /// When the node or the Secret comes that a member has asked for with these Pod settings. Unless each Pod gets its own node, it comes also if that Pod is deleted. It
     /// counts until etcd starts with them on that member. A Secret serves the other members too meanwhile.
     ordered: BTreeMap<(M, String, Delay), Time>,
 }
@@ -80,6 +81,13 @@ impl World {
             cloud.delays.insert(delay, self.chance.pick(&[0, 0, 0, 0, 0, 5, 30, 75, 200, 600]).unwrap());
         }
         self.set_cloud(cloud);
+        self.choose_platform();
+    }
+
+    pub(crate) fn choose_platform(&mut self) {
+        let for_each = self.chance.clone().percent(50);
+        self.log(|| format!("world: each Pod gets its own node: {for_each}"));
+        self.load().cloud.iter_mut().for_each(|cloud| cloud.has_node_for_each_pod = for_each);
     }
 
     pub(crate) fn set_cloud(&mut self, cloud: Cloud) {
@@ -117,7 +125,7 @@ impl World {
         let until = cloud.until.entry((pod.view.uid.clone(), delay)).or_insert_with(|| {
             let seconds = cloud.delays.get(&delay).filter(|_| !cloud.varies || self.chance.percent(50));
             let until = self.now + Duration::from_secs(seconds.copied().unwrap_or(0));
-            if !matches!(delay, Delay::Node | Delay::Secret) {
+            if !(delay == Delay::Secret || (delay == Delay::Node && !cloud.has_node_for_each_pod)) {
                 return until;
             }
             let settings = &order_of(pod);
@@ -133,6 +141,12 @@ impl World {
         self.now < *until
     }
 
+    /// Whether the Pod waits for a node that only it gets.
+    pub(crate) fn awaits_own_node(&mut self, pod: &PodObj) -> bool {
+        let cloud = self.load.as_ref().and_then(|load| load.cloud.as_ref());
+        cloud.is_some_and(|cloud| cloud.has_node_for_each_pod) && self.awaits(pod, Delay::Node)
+    }
+
     /// Keeps a new Pod from starting. Returns whether that is news, or None if the Pod may go on.
     pub(crate) fn delay_pod(&mut self, pod: &PodObj) -> Option<bool> {
         if pod.view.started || pod.view.restarts > 0 {
@@ -142,7 +156,9 @@ impl World {
             None if self.awaits(pod, Delay::Node) => {
                 (None, Some(PodFailure::Unschedulable("no node".into())))
             }
-            None if self.awaits(pod, Delay::Volume) => (Some("node".into()), None),
+            None if !self.server.is_trial(pod.m) && self.awaits(pod, Delay::Volume) => {
+                (Some("node".into()), None)
+            }
             Some(_) if self.awaits(pod, Delay::Image) => (pod.view.node.clone(), None),
             Some(_) if self.awaits(pod, Delay::Secret) => {
                 (pod.view.node.clone(), Some(PodFailure::Misconfigured("secret \"late\" not found".into())))
@@ -235,6 +251,7 @@ impl World {
         let pod_takes: u64 = self.load().cloud.iter().flat_map(|cloud| cloud.delays.values()).sum();
         let longest_outage = Duration::from_secs(2 * PENDING_TIMEOUT + 8 * pod_takes);
         let converged = self.run_until(CONVERGES_WITHIN, |w| {
+            w.follow_advice();
             if w.has_alarm() && w.etcd.instances[w.main_instance().unwrap()].in_use > MIB {
                 w.set_data(MIB);
             }
@@ -265,12 +282,8 @@ impl World {
             &self.server.cluster.as_ref().unwrap().view,
             &self.etcd.instances[self.main_instance().unwrap()],
         );
-        let is_rolled_back = cluster.recorded.last_good.as_ref().is_some_and(|good| good.rollback.is_some());
         let flaw = self.flaw(&spec).filter(|flaw| *flaw != Flaw::RefusesPeers || cluster.replicas > 1);
-        let has_crashed = self.load.as_ref().unwrap().yardstick.crashed_with.contains(&spec.pod);
-        let must_arrive = flaw.is_none()
-            && self.refusal(0, &spec).is_none()
-            && (cluster.replicas > 2 || !is_rolled_back || !has_crashed);
+        let must_arrive = flaw.is_none() && self.refusal(0, &spec).is_none();
         let is_done = |p: &&Process| {
             let has = &self.server.pod(p.m).unwrap().made_from;
             // The operator may refuse another minor.

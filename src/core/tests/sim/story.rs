@@ -104,6 +104,7 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
         ClusterAction::CloseService { .. } => "closes the client Service".into(),
         ClusterAction::OpenService => "opens the client Service".into(),
         ClusterAction::PrepareMember => "creates an EtcdMember, which is to wait".into(),
+        ClusterAction::CreateTrial { .. } => "creates an EtcdMember for a trial Pod".into(),
         ClusterAction::AdmitMember { name, .. } => format!("lets {name} join"),
         ClusterAction::StageMember => "creates the first member of a restore".into(),
         ClusterAction::CreateMember { seed: true } => {
@@ -122,6 +123,8 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
                 Part::Metadata => "the labels and annotations",
                 Part::Size => "the volume size",
                 Part::Pod => "the spec",
+                Part::Quota => "the quota",
+                Part::Certificates => "the certificates",
                 Part::Irreversible => "the quota and the certificates",
                 Part::Restart => "the requested restart",
             };

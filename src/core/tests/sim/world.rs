@@ -298,6 +298,7 @@ impl World {
             self.check_fence(call);
             self.note_recovery(recovery);
             self.check_restore(call, cluster.as_deref());
+            self.note_failure(cluster.as_deref());
             self.tell_rollout(call, cluster.as_deref());
             self.observe(Event::Wrote(call));
         }
@@ -569,7 +570,13 @@ impl World {
         }
         let (Some(instruction), Some(mounted)) = (&pod.view.instruction, &pod.mounted) else { return false };
         if *instruction == JoinInstruction::Wait {
-            return false;
+            // No decision reads this of another Pod.
+            let is_news = self.server.is_trial(m) && !pod.view.waits_to_join;
+            if is_news {
+                self.log(|| format!("kubelet: the trial Pod m{m} has started"));
+                self.server.edit_pod(m, |p| (p.view.waits_to_join, p.view.trouble) = (true, None));
+            }
+            return is_news;
         }
         let of_pvc = || self.server.pvcs.iter().find(|v| v.view.uid == *mounted).map(|v| v.volume);
         let Some(volume) = pod.memory.or_else(of_pvc) else { return false };

@@ -85,7 +85,7 @@ impl Server {
                 }
                 right
             }
-            ApiCall::CreateMember { seed, waiting, version } => {
+            ApiCall::CreateMember { seed, waiting, trial, version } => {
                 if self.cluster.is_none() {
                     return false;
                 }
@@ -93,6 +93,10 @@ impl Server {
                 self.names += 1;
                 let mut member = self.new_member(m, *seed, now);
                 member.view.waiting = *waiting;
+                if let Some((revision, blueprint)) = trial.as_deref().cloned() {
+                    (member.view.trial, member.view.blueprint, member.view.memory) =
+                        (Some(revision), blueprint, true);
+                }
                 member.view.blueprint.version = version.or(member.view.blueprint.version);
                 self.insert_member(member);
                 true
@@ -266,6 +270,7 @@ impl Server {
                     matches_spec: false,
                     lacks_certificates: false,
                     reminders: None,
+                    waits_to_join: false,
                     gated: false,
                     awaits_injected: None,
                     jwt_key: None,
@@ -282,7 +287,7 @@ impl Server {
                     restore: source.as_ref().map(|_| Restore::Waiting),
                     made_from: *generation,
                 };
-                let memory = self.memory.then(&mut *new_volume);
+                let memory = (self.memory || self.is_trial(*m)).then(&mut *new_volume);
                 let made_from = blueprint.clone();
                 let (mounted, node_lost, metadata_drift, ends) = (None, false, false, 0);
                 let of = Some(self.member(*m).map_or_else(|| "gone".into(), |o| o.view.uid.clone()));
@@ -326,6 +331,10 @@ impl Server {
                 right
             }
         }
+    }
+
+    pub(crate) fn is_trial(&self, m: M) -> bool {
+        self.member(m).is_some_and(|o| o.view.trial.is_some())
     }
 
     fn guarded(&mut self, m: M, rv: u64, effect: impl FnOnce(&mut Self)) -> bool {
@@ -379,6 +388,7 @@ impl Server {
             seed_cluster_id: founded_by(m),
             restored: None,
             waiting: false,
+            trial: None,
             dormant: false,
             memory: self.memory,
             blueprint: self.revision().unwrap_or_else(|| blueprint_of("t")),

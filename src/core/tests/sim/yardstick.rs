@@ -4,17 +4,20 @@
 //! 1. **Writes return.** From the moment when the spec or the last good revision works for a quorum, clients go without writes
 //!    for at most two minutes and four starts of a Pod.
 //! 2. **No step stops writes**, except the restart of one or two voters for an edit that they lack, or on request.
-//! 3. **A good edit arrives**, which [`super::outages`] and [`super::slow`] wait for. And a crash with new settings keeps them
+//!    **An edit stops a working member in vain at most twice**, and only once if its Pod can never start. One or two voters stop
+//!    a second time only if the Pod that did not start would start by then, or the world has changed again.
+//! 3. **A good edit arrives**, which [`super::outages`] and [`super::slow`] wait for. It needs a request only if rule 2 allows no
+//!    retry, or if only etcd itself can show one or two voters that the edit works. And a crash with new settings keeps them
 //!    from the next member, until they have run for ten minutes.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use etcd_operator_core::{etcd::quorum, spec::Blueprint, time::Time};
+use etcd_operator_core::{etcd::quorum, record::Awaits, spec::Blueprint, time::Time};
 
 use super::{
     calls::ApiCall,
-    kube::{ClusterObj, M, PodObj},
-    load::{Breakdown, CROWDS, Flaw, backoff},
+    kube::{ClusterObj, M, MemberObj, PodObj, member_of},
+    load::{Breakdown, CROWDS, Flaw, NO_IMAGE, NO_NODE, NO_SANDBOX, backoff},
     world::World,
 };
 
@@ -46,6 +49,22 @@ pub(crate) struct Yardstick {
     pub(crate) requested: Vec<M>,
     /// The Pod settings with which etcd has ever exited.
     pub(crate) crashed_with: Vec<String>,
+    pub(crate) attempts: Attempts,
+}
+
+/// What has become of the spec since its last edit or requested restart.
+#[derive(Clone, Default)]
+pub(crate) struct Attempts {
+    /// Whether a working member has stopped for the spec since the last pause.
+    has_stopped: bool,
+    /// How often a pause has followed such a stop.
+    in_vain: u32,
+    /// How often the rollout has paused.
+    failed: u32,
+    /// When that last happened.
+    failed_at: Time,
+    /// Whether etcd had run in a member that paused it.
+    has_run: bool,
 }
 
 impl World {
@@ -196,6 +215,84 @@ impl World {
         }
     }
 
+    /// The user runs `kubectl etcd restart`.
+    pub(crate) fn request_restart(&mut self) {
+        let request = format!("at {:?}", self.now);
+        self.server.edit_cluster(|c| c.view.restart = Some(request));
+        self.yardstick().requested = self.server.members.iter().map(|o| o.m).collect();
+        self.yardstick().attempts = Attempts::default();
+        self.start_yardstick_over();
+    }
+
+    /// The user requests a retry of a spec that works, if the operator is right to wait for that.
+    pub(crate) fn follow_advice(&mut self) {
+        let (spec, is_small) = (self.spec(), self.voters().len() < 3);
+        let cluster = &self.server.cluster.as_ref().unwrap().view;
+        let is_paused = cluster.recorded.pause().is_some_and(|(_, pause)| pause.restart == cluster.restart);
+        let Some(retry) = cluster.recorded.last_good.as_ref().and_then(|good| good.retry) else { return };
+        let yardstick = &self.load.as_ref().unwrap().yardstick;
+        let needs_etcd =
+            is_small && (yardstick.attempts.has_run || yardstick.crashed_with.contains(&spec.pod));
+        let is_asked = match retry.awaits {
+            Some(Awaits::Request) => needs_etcd || yardstick.attempts.failed > 1,
+            Some(Awaits::SpareVoter) => needs_etcd,
+            Some(Awaits::TrialPod) => needs_etcd && retry.crashed == Some(true),
+            Some(Awaits::Nothing) | None => false,
+        };
+        let is_calm = self.now.since(yardstick.attempts.failed_at) > FORGOTTEN;
+        if is_paused && is_asked && is_calm && self.flaw(&spec).is_none() && self.refusal(0, &spec).is_none()
+        {
+            self.log(|| "user: requests a retry".into());
+            self.coverage.hit("convergence", "on request");
+            self.request_restart();
+        }
+    }
+
+    /// Notes a pause that a write has begun. `before` is the EtcdCluster before it.
+    pub(crate) fn note_failure(&mut self, before: Option<&ClusterObj>) {
+        let failed = |cluster: &ClusterObj| member_of(cluster.view.recorded.pause()?.1.member.as_str());
+        let Some(m) = self.server.cluster.as_deref().and_then(failed) else { return };
+        if before.and_then(failed).is_some() {
+            return;
+        }
+        let has_run = self.server.pod(m).is_some_and(|pod| pod.view.has_run() || pod.view.restarts > 0);
+        let Some(load) = &mut self.load else { return };
+        let attempts = &mut load.yardstick.attempts;
+        (attempts.failed, attempts.failed_at) = (attempts.failed + 1, self.now);
+        attempts.has_run |= has_run;
+        attempts.in_vain += u32::from(std::mem::take(&mut attempts.has_stopped));
+    }
+
+    /// The operator is about to end the Pod of a working member, to give it the spec.
+    fn check_attempt(&mut self, m: M, next: &Blueprint) {
+        let yardstick = &self.load.as_ref().unwrap().yardstick;
+        let (in_vain, has_changed) =
+            (yardstick.attempts.in_vain, yardstick.disturbed > yardstick.attempts.failed_at);
+        let never_starts = [NO_IMAGE, NO_NODE, NO_SANDBOX].contains(&next.pod.as_str());
+        let starts_at_last = !yardstick.attempts.has_run
+            && matches!(
+                self.flaw(next),
+                Some(Flaw::Crashes | Flaw::TooLittleMemory | Flaw::Tight | Flaw::RefusesPeers)
+            );
+        let has_it = |o: &std::sync::Arc<MemberObj>| o.m != m && o.view.blueprint.pod == next.pod;
+        // Once etcd has run with the spec in a member that keeps it, the rollout goes on.
+        let goes_on = self.server.members.iter().filter(|o| o.view.had_data()).any(has_it);
+        // A pause holds the version back, so a member may have got only the rest of the edit in an outage.
+        let has_rest = self.last_good().is_some_and(|good| good.pod != next.pod)
+            && self.server.pod(m).is_some_and(|pod| pod.made_from.pod == next.pod);
+        let is_allowed = match in_vain {
+            _ if has_rest => true,
+            0 => true,
+            _ if never_starts => false,
+            1 => self.voters().len() > 2 || has_changed || starts_at_last || self.would_run(m, next),
+            _ => goes_on,
+        };
+        if !is_allowed && self.fair && self.try_write() {
+            self.violated(|| format!("yardstick 2: m{m} stops for a spec that has failed {in_vain} times"));
+        }
+        self.yardstick().attempts.has_stopped = true;
+    }
+
     /// The operator is about to end this member's Pod.
     pub(crate) fn check_stop(&mut self, m: M) {
         let Some(pod) = self.server.pod(m).cloned().filter(|_| self.load.is_some()) else { return };
@@ -211,15 +308,27 @@ impl World {
             self.yardstick().waited = [None; 2];
         }
         let serves = |m: &M| self.etcd.processes.iter().any(|p| p.m == *m && self.etcd.serves(p));
+        let works = voters.contains(&m) && serves(&m) && pod.view.ready && !pod.view.deleting;
         let others = voters.iter().filter(|other| **other != m && serves(other)).count();
         let stops_writes = voters.contains(&m) && serves(&m) && others < quorum(voters.len());
+        let spec = self.spec();
+        let gets_spec = (&next.blueprint.pod, next.blueprint.version) == (&spec.pod, spec.version)
+            && next.blueprint.differs_reversibly(&pod.made_from);
+        let is_planned = next.permit.as_ref().is_some_and(|permit| !permit.was_down());
+        if works && gets_spec && is_planned && !is_requested && !self.has_alarm() {
+            self.check_attempt(m, &next.blueprint);
+        }
         let is_noticed = self.now.since(self.load.as_ref().unwrap().yardstick.disturbed) > UNNOTICED;
         if !(self.fair && is_noticed && stops_writes && pod.view.ready && next.stays() && self.try_write()) {
             return;
         }
         // With a third voter on its way, the edit need not cost a write.
         let cluster = &self.server.cluster.as_ref().unwrap().view;
-        let joins = self.server.members.iter().any(|o| o.view.stays() && !voters.contains(&o.m));
+        let joins = self
+            .server
+            .members
+            .iter()
+            .any(|o| o.view.stays() && o.view.trial.is_none() && !voters.contains(&o.m));
         let grows = voters.len() < cluster.replicas.min(3) || joins;
         let is_needed = !grows || (self.is_crowded() && next.blueprint.pod != CROWDS);
         let sizes = |blueprint: &Blueprint| (blueprint.quota, blueprint.snapshot_count);

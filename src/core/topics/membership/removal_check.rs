@@ -16,7 +16,7 @@ use crate::{
 
 /// Whether the member `name` may leave now.
 pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
-    if s.waiting.iter().chain(&s.removed).any(|m| m.member.name == *name) {
+    if s.waiting.iter().chain(&s.trials).chain(&s.removed).any(|m| m.member.name == *name) {
         return RemovalCheck::Go;
     }
     let Some(facts) = s.member(name).filter(|m| !m.member.stays()) else {

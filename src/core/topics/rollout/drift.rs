@@ -139,11 +139,23 @@ pub(super) fn needs_window(reason: Reason) -> bool {
     changes_spec(reason) || reason == Reason::VoterMoves
 }
 
+/// A voter must be back. Any other member must at least have its new Pod.
+fn is_in_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    s.is_restarting(m) && (s.is_voter(m) || !is_up_to_date(m))
+}
+
 /// Whether every member has reached the target.
 pub(crate) fn is_over(s: &ClusterSituation) -> bool {
-    // A voter must be back. Any other member must at least have its new Pod.
-    let restarts = |m: &MemberFacts| s.is_restarting(m) && (s.is_voter(m) || !is_up_to_date(m));
-    s.followed().is_none() || !s.members.iter().any(|m| restarts(m) || renewal(s, m).is_some())
+    s.followed().is_none() || !s.members.iter().any(|m| is_in_restart(s, m) || renewal(s, m).is_some())
+}
+
+/// Whether members may move to other certificates: each has reached the target, or lacks only what waits for the maintenance window.
+pub(crate) fn may_change_certificates(s: &ClusterSituation) -> bool {
+    let is_behind = |m: &MemberFacts| {
+        let differs = |target: &Blueprint| certificates_differ(s, &m.member.blueprint.tls, &target.tls);
+        is_in_restart(s, m) || has_outdated_pod(m) || s.target().is_some_and(differs)
+    };
+    is_over(s) || (s.is_outside_window() && !s.members.iter().any(is_behind))
 }
 
 /// The members for which [`differs`] holds.

@@ -7,6 +7,7 @@ use std::fmt;
 use self::Urgency::{Down, NoRestart, NoSpace, Permitted, Routine};
 use super::{downgrade, drift, log_padding, upgrade};
 use crate::{
+    action::Part,
     etcd::Alarm,
     evidence::{canary, lost_copy, placement},
     health::awaits_growth,
@@ -14,6 +15,7 @@ use crate::{
     reason::Reason,
     running::{has_settings, must_run, stalled_for, up_with},
     situation::{ClusterSituation, MemberFacts},
+    spec::Permit,
     state::MemberState::BackOff,
     view::{PodFailure, Presence},
 };
@@ -39,6 +41,8 @@ pub(super) struct Update<'a> {
     pub member: &'a MemberFacts,
     pub reason: Reason,
     pub urgency: Urgency,
+    /// All that the member gets, if the rest of the target waits for the maintenance window.
+    pub only: Option<Part>,
 }
 
 impl Update<'_> {
@@ -48,6 +52,11 @@ impl Update<'_> {
             self.reason,
             Reason::RestartRequested | Reason::ClientRemoved | Reason::PermissionRevoked | Reason::VoterMoves
         )
+    }
+
+    /// Whether the member keeps its version and its `--snapshot-count`.
+    fn keeps_etcd(&self) -> bool {
+        self.only_restarts() || self.only.is_some()
     }
 
     /// Whether the member's Pod gets other settings.
@@ -128,7 +137,7 @@ type Check = fn(&ClusterSituation, &Update<'_>) -> Option<Hold>;
 const CHECKS: &[(Check, &[Urgency])] = &[
     (leaving, &[Routine]),
     (pod_not_replaceable, &[Permitted, Down, NoSpace, Routine]),
-    (outside_window, &[Down, Routine]),
+    (outside_window, &[Permitted, Down, NoSpace, Routine]),
     (downgrade_not_enabled, &[NoRestart, Permitted, Down, NoSpace, Routine]),
     (log_not_padded, &[NoRestart, Permitted, Down, NoSpace, Routine]),
     (corrupt, &[NoSpace, Routine]),
@@ -169,22 +178,27 @@ fn pod_not_replaceable(_: &ClusterSituation, update: &Update<'_>) -> Option<Hold
     holds.then_some(Hold::PodNotReplaceable)
 }
 
-/// A member that is down does not wait if it has failed or is being restarted, nor if it has stalled and the edit works elsewhere.
-fn outside_window(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
+/// A member does not wait if it has failed, or is being restarted for an edit already. Nor does one that is down and has stalled, if
+/// the edit works elsewhere.
+pub(super) fn outside_window(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
     let m = update.member;
-    let may_be_cured =
-        update.urgency == Down && (m.member.permit.is_some() || (m.is_stalled() && is_proved(s, m)));
-    (s.is_outside_window() && drift::needs_window(update.reason) && !may_be_cured && !m.has_failed())
-        .then_some(Hold::OutsideWindow)
+    let is_rolled = |permit: &Permit| permit.is_for_edit() || s.cluster.recorded.pause().is_some();
+    let may_be_cured = match update.urgency {
+        Permitted => m.member.permit.as_ref().is_none_or(is_rolled),
+        Down => m.member.permit.as_ref().map_or_else(|| m.is_stalled() && is_proved(s, m), is_rolled),
+        NoRestart | NoSpace | Routine => false,
+    };
+    let is_edit = drift::needs_window(update.reason) && update.only.is_none();
+    (s.is_outside_window() && is_edit && !may_be_cured && !m.has_failed()).then_some(Hold::OutsideWindow)
 }
 
 fn downgrade_not_enabled(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
-    (!update.only_restarts() && downgrade::holds(s, update.member)).then_some(Hold::DowngradeNotEnabled)
+    (!update.keeps_etcd() && downgrade::holds(s, update.member)).then_some(Hold::DowngradeNotEnabled)
 }
 
 /// Padding needs all members to serve. If a member has the target's count or has run its minor, the log was padded for that change.
 fn log_not_padded(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
-    let target = s.target().filter(|_| s.padding > 0 && !update.only_restarts())?;
+    let target = s.target().filter(|_| s.padding > 0 && !update.keeps_etcd())?;
     let for_count = s.members.iter().all(|m| log_padding::count_falls(&m.member.blueprint, target));
     let for_minor =
         !upgrade::has_run(s, target.version) && s.members.iter().all(|m| log_padding::minor_rises(m, target));

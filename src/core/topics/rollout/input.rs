@@ -3,7 +3,7 @@
 use super::{
     drift,
     holds::{self, Hold, Update, Urgency},
-    metadata, pod_budget,
+    metadata, needed, pod_budget,
     policy::{self, Decision, Member, Pause, Phase, Revision, Rollout, Service, State, Symptom},
     rollback, volume_expansion,
 };
@@ -13,6 +13,7 @@ use crate::{
     evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
     health::{self, Direction, Unhealthy},
     reason::Reason,
+    record::Awaits,
     running::{STUCK, has_come_back, has_outdated_pod, is_out, is_up, must_run},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
@@ -62,7 +63,8 @@ impl<'a> Input<'a> {
             service: service(s),
             has_spare: s.has_spare_voter(),
             may_restart: !s.is_outside_window() && !is_only_metadata,
-            backoff_is_over: retry.is_some_and(|retry| retry.after <= s.now) || is_requested,
+            backoff_is_over: retry.is_some_and(|retry| retry.after <= s.now),
+            may_retry: retry.is_some_and(|retry| retry.awaits == Some(Awaits::Nothing)) || is_requested,
             has_broken_link: !s.cluster.recorded.broken_links.is_empty(),
         })
     }
@@ -102,9 +104,6 @@ fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> Phase {
         Some(_) if s.rollback().is_none() || rollback::is_the_spec(s, good) => Phase::Superseded,
         Some(rollback) => Phase::Paused(Pause {
             by: members.position(|m| m.member.name == rollback.member && m.member.stays()),
-            // An earlier release has recorded no `crashed`.
-            is_worth_a_stop: good.retry.is_some_and(|retry| retry.crashed == Some(false))
-                && !s.nodes.none_for_target,
             has_other_metadata: metadata::can_swap(s),
             clears_metadata: metadata::is_blamed(s) && metadata::is_cleared(s, good),
             restores: s.staged.is_some()
@@ -137,14 +136,17 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
     let drift = drift::pod_drift(s, wanted, m);
     let leaves_failure = counts_as_failed(s, m) && !has_wanted;
     let reason = if leaves_failure { drift } else { due.or(drift) }.unwrap_or(Reason::SpecChanged);
-    let update = Update { member: m, reason, urgency };
+    let whole = Update { member: m, reason, urgency, only: None };
+    let needed = holds::outside_window(s, &whole).and(due).and_then(|_| needed::restart(s, m));
+    let update = needed.map_or(whole, |(reason, part)| Update { reason, only: Some(part), ..whole });
     let needs_certificates = || drift::certificates_differ(s, &m.member.blueprint.tls, &wanted.tls);
     let seen = Member {
         revision,
         state,
         // A voter in memory is replaced instead of restarted, so its successor is the one to try the target.
         joining: !s.is_voter(m) && !m.member.memory,
-        stale: due.is_some() && (has_wanted || is_paused || needs_certificates()),
+        stale: due.is_some() && (has_wanted || is_paused || update.only.is_some() || needs_certificates()),
+        keeps_revision: update.only.is_some(),
         full,
         restarted: s.is_voter(m) && is_restarted(s, m),
         crashed: health::has_crashed(s, m),

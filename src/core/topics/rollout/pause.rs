@@ -1,4 +1,4 @@
-//! Records the policy's decision to pause or to resume, with the backoff until the next attempt.
+//! Records the policy's decision to pause or to resume, and what the next attempt waits for.
 
 use std::time::Duration;
 
@@ -9,22 +9,19 @@ use super::{
     rollback,
 };
 use crate::{
-    record::{LastGood, Retry, Rollback},
-    running::stalled_for,
+    health::unready_injected,
+    record::{Awaits, LastGood, Retry, Rollback},
+    running::{runs_elsewhere, stalled_for},
     situation::{ClusterSituation, MemberFacts},
-    spec::Blueprint,
+    spec::{Blueprint, Permit},
     state::MemberState,
     time::Time,
+    view::{PodFailure, PodView},
 };
 
-/// The first and the longest interval between a failure and the next attempt.
-const FIRST_RETRY: Duration = Duration::from_secs(60);
-const LONGEST_RETRY: Duration = Duration::from_secs(24 * 3_600);
-/// The first interval if an attempt stops writes, and only an attempt shows whether the target works by now. A dry run shows the
-/// end of a refusal.
-const FIRST_COSTLY_RETRY: Duration = Duration::from_secs(600);
-/// The same if the attempt waits for a node that matches. An autoscaler may soon remove a node that stays empty.
-const FIRST_RETRY_FOR_NODE: Duration = Duration::from_secs(10);
+/// The first and the longest backoff. It paces a member that is down with both revisions, and delays the retry of a spare voter.
+const FIRST_BACKOFF: Duration = Duration::from_secs(60);
+const LONGEST_BACKOFF: Duration = Duration::from_secs(24 * 3_600);
 
 /// The last good spec with a pause that begins, changes or ends now. None if none does. `next` gives the next target.
 pub(crate) fn turn(s: &ClusterSituation, next: impl Fn() -> Option<Blueprint>) -> Option<Box<LastGood>> {
@@ -36,27 +33,32 @@ pub(crate) fn turn(s: &ClusterSituation, next: impl Fn() -> Option<Blueprint>) -
         Step::Pause(_) if s.sizes_outdated || metadata::differ(s.target()?, &next()?) => return None,
         Step::Pause(failed) => {
             let m = input.entries.get(failed)?.update.member;
-            (Some(begin(s, m)?), Some(backoff(s, m, good.retry)))
+            let MemberState::Failed(why) = &m.state else { return None };
+            (Some(begin(s, m, why)), Some(after_failure(s, m, good.retry)))
+        }
+        Step::PauseAgain if metadata::differ(s.target()?, &next()?) => return None,
+        Step::PauseAgain => {
+            let last_tried = s.voters().max_by_key(|m| m.starts.revised)?;
+            (Some(begin(s, last_tried, "it served again only with the last good spec")), good.retry)
         }
         Step::SwapMetadata => (Some(swap_metadata(s, good.rollback.clone()?)), good.retry),
         Step::Resume => (None, good.retry),
-        Step::StartOver => (None, None),
+        Step::StartOver => (None, requested(s, good)),
         Step::Update(_) | Step::Restart(_) => return None,
     };
     Some(Box::new(LastGood { rollback, retry, ..good.clone() }))
 }
 
-fn begin(s: &ClusterSituation, m: &MemberFacts) -> Option<Rollback> {
-    let MemberState::Failed(why) = &m.state else { return None };
+fn begin(s: &ClusterSituation, m: &MemberFacts, why: &str) -> Rollback {
     let blames_metadata = metadata::may_be_cause(m) || metadata::was_blamed(s);
-    Some(Rollback {
+    Rollback {
         generation: s.cluster.generation,
         revision: Some(s.cluster.revision(blames_metadata)),
         keeps_metadata: !blames_metadata,
         restart: s.cluster.restart.clone(),
         member: m.member.name.clone(),
-        why: why.clone(),
-    })
+        why: why.to_owned(),
+    }
 }
 
 fn swap_metadata(s: &ClusterSituation, pause: Rollback) -> Rollback {
@@ -66,27 +68,65 @@ fn swap_metadata(s: &ClusterSituation, pause: Rollback) -> Rollback {
     }
 }
 
-/// The backoff after this member's failure. One that an outage has cut short continues, or each attempt in the outage would
-/// double it.
-fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retry {
-    let stops_writes = s.is_voter(m) && !s.has_spare_voter();
-    let first = if stops_writes && s.nodes.none_for_target {
-        FIRST_RETRY_FOR_NODE
-    } else if stops_writes && !m.is_refused() {
-        FIRST_COSTLY_RETRY
-    } else if s.takes_writes() {
-        // A working cluster has its voter for as long as it has missed it.
-        FIRST_RETRY.max(stalled_for(s, m))
-    } else {
-        FIRST_RETRY
-    };
-    let end = s.now + first.saturating_mul(before.map_or(1, |retry| retry.factor(s.now))).min(LONGEST_RETRY);
-    let retry = before.filter(|retry| s.now < retry.after).unwrap_or(Retry {
+fn whole_seconds(time: Time) -> Time {
+    Time(time.0 / 1_000 * 1_000)
+}
+
+/// The record of an attempt that a user has requested for the same spec. It gets the time of a retry, and may itself be retried.
+fn requested(s: &ClusterSituation, good: &LastGood) -> Option<Retry> {
+    let is_same = s.is_of_spec(good.rollback.as_ref()?) && !rollback::is_the_spec(s, good);
+    is_same.then_some(Retry {
         generation: s.cluster.generation,
-        attempts: before.map_or(0, |retry| retry.attempts.saturating_add(1)),
-        after: Time(end.0 / 1_000 * 1_000),
-        crashed: None,
-    });
+        attempts: 0,
+        after: whole_seconds(s.now),
+        crashed: Some(false),
+        awaits: None,
+        node_wait: None,
+    })
+}
+
+/// The record after this member's failure. A backoff that an outage has cut short continues, or each attempt in the outage would
+/// double it.
+fn after_failure(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retry {
+    // A working cluster has its voter for as long as it has missed it.
+    let first = if s.takes_writes() { FIRST_BACKOFF.max(stalled_for(s, m)) } else { FIRST_BACKOFF };
+    let backoff = first.saturating_mul(before.map_or(1, |retry| retry.factor(s.now))).min(LONGEST_BACKOFF);
+    let (generation, attempts, after) = match before {
+        Some(retry) if s.now < retry.after => (retry.generation, retry.attempts, retry.after),
+        _ => {
+            let attempts = before.map_or(0, |retry| retry.attempts.saturating_add(1));
+            (s.cluster.generation, attempts, whole_seconds(s.now + backoff))
+        }
+    };
     let crashed = rollback::crashes_with_target(s) || before.is_some_and(|retry| retry.crashed == Some(true));
-    Retry { crashed: Some(crashed), ..retry }
+    let awaits = awaits(m, before.and_then(|retry| retry.awaits));
+    let node_wait = before.and_then(|retry| retry.node_wait).filter(|_| may_be_own_fault(s, m));
+    Retry { generation, attempts, after, crashed: Some(crashed), awaits: Some(awaits), node_wait }
+}
+
+/// Whether the failure may be this member's own, so that the next Pod with the target still gets the time for a node.
+fn may_be_own_fault(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let is_slow =
+        |pod: &PodView| !pod.is_blocked() && !pod.has_run() && stalled_for(s, m) < s.cluster.pending_timeout;
+    m.pod.present().is_some_and(is_slow)
+        || (!m.crashes() && runs_elsewhere(s, m))
+        || matches!(m.trouble(), Some(PodFailure::Unschedulable(why)) if why.volume_node_conflict)
+}
+
+/// An edit is retried once at the cost of a working member, because a trial Pod may start where that member's Pod cannot.
+fn awaits(m: &MemberFacts, before: Option<Awaits>) -> Awaits {
+    let was_down = m.member.permit.as_ref().is_some_and(Permit::was_down);
+    let has_run = m.pod.present().is_some_and(|pod| pod.has_run() || pod.restarts > 0) && !m.is_refused();
+    // The trial Pod has no volume, and would get one of the nodes that cannot mount the member's.
+    let is_tied = matches!(
+        m.trouble(),
+        Some(PodFailure::Unschedulable(why)) if why.volume_node_conflict && !why.no_node_has_volume
+    );
+    match before {
+        Some(Awaits::Request) => Awaits::Request,
+        Some(_) if !was_down => Awaits::Request,
+        // An injected container may come after the one in which a trial Pod waits.
+        _ if has_run || is_tied || unready_injected(m).is_some() => Awaits::SpareVoter,
+        _ => Awaits::TrialPod,
+    }
 }

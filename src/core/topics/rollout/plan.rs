@@ -73,7 +73,7 @@ fn without_restart<'a>(s: &'a ClusterSituation) -> Option<ClusterDecision> {
         let differs =
             (!s.cluster.is_rolling_update || (m.member.dormant && is_absent)).then(|| drift::to_update(s, m));
         let reason = differs.flatten().or(asked.then_some(Reason::RestartRequested))?;
-        Some(Update { member: m, reason, urgency: Urgency::NoRestart })
+        Some(Update { member: m, reason, urgency: Urgency::NoRestart, only: None })
     };
     // A dormant member that is to leave resumes for that, beside members that were created from the target.
     let mut updates = s.members.iter().filter(|m| must_run(s, m) || m.member.dormant).filter_map(due);
@@ -92,6 +92,9 @@ fn next(s: &ClusterSituation, input: &Input<'_>, up_to: Urgency) -> Option<Clust
 
 /// A member that is ahead in a pause gets only its quota and its certificates.
 fn restart(s: &ClusterSituation, update: Update<'_>) -> ClusterDecision {
+    if let Some(part) = update.only {
+        return take(&update, part);
+    }
     let has = &update.member.member.blueprint;
     let is_ahead = |(good, _): &(&Blueprint, _)| (&good.pod, good.version) != (&has.pod, has.version);
     let Some(target) = s.cluster.recorded.pause().filter(is_ahead).and(s.target()) else {
@@ -154,7 +157,12 @@ pub(crate) fn beside(s: &ClusterSituation, joiner: &MemberFacts) -> ClusterDecis
 pub(crate) fn for_survivor(s: &ClusterSituation, m: &MemberFacts) -> Option<ClusterDecision> {
     let wanted =
         s.followed().and(s.revision()).filter(|_| m.pod == Presence::Absent && m.failed_pods.pods > 0)?;
-    let update = Update { member: m, reason: drift::pod_drift(s, &wanted, m)?, urgency: Urgency::NoRestart };
+    let update = Update {
+        member: m,
+        reason: drift::pod_drift(s, &wanted, m)?,
+        urgency: Urgency::NoRestart,
+        only: None,
+    };
     holds::first(s, &update).is_none().then(|| take(&update, Part::Pod))
 }
 
@@ -173,7 +181,7 @@ pub(crate) fn held(s: &ClusterSituation) -> Option<String> {
         }
         policy::Wait::KeepsItsTurn => "it may yet serve with its current spec".into(),
         policy::Wait::Needed => "its restart would stop writes".into(),
-        policy::Wait::Backoff => "its restart would stop writes, and the next retry is not due".into(),
+        policy::Wait::NoEvidence => "the spec has failed before, and nothing shows that it works now".into(),
     };
     Some(format!("the update of member {} waits. Cause: {cause}", first.update.member.member.name))
 }

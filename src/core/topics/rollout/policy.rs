@@ -3,7 +3,7 @@
 //! An updated member gets the target, or during a pause the last good revision. No rule guesses which of the two is right. A
 //! member keeps its revision until it has [failed](State::Failed) with it, which takes seconds in an outage and minutes otherwise
 //! (see `evidence/patience.rs`). Then it tries the other one. So in an outage the rollout pauses and resumes in turn, until a quorum
-//! runs.
+//! runs. Otherwise a working member restarts for a target that has failed only if [`Rollout::may_retry`].
 
 use self::{Phase::*, Revision::*, State::*, Symptom::*};
 
@@ -70,6 +70,8 @@ pub(super) struct Member {
     pub joining: bool,
     /// Whether it needs a new Pod whatever its revision: for a requested restart, a quota or certificates.
     pub stale: bool,
+    /// Whether its restart cannot wait for the maintenance window, and another revision must.
+    pub keeps_revision: bool,
     /// Whether it works under the NOSPACE alarm, which its restart may end.
     pub full: bool,
     /// Whether the operator has restarted it while it worked, and it is not back yet.
@@ -102,8 +104,6 @@ pub(super) enum Phase {
 pub(super) struct Pause {
     /// The member that has failed, unless it is leaving or gone.
     pub by: Option<usize>,
-    /// Whether a retry is worth a stop of writes: etcd has not crashed with the target, and a node matches it.
-    pub is_worth_a_stop: bool,
     /// Whether the last good revision has yet to be tried with the other labels and annotations, the old or the new ones.
     pub has_other_metadata: bool,
     /// Whether the new labels and annotations were blamed, and a Pod that has them works.
@@ -135,8 +135,10 @@ pub(super) struct Rollout<'a> {
     /// Whether a healthy voter may be restarted for the target. False outside the maintenance window. Also false in the first
     /// attempt of an edit that changes only labels and annotations.
     pub may_restart: bool,
-    /// Whether the backoff after the last failure has passed, or a user has asked for the retry that is under way.
+    /// Whether the backoff after the last failure has passed.
     pub backoff_is_over: bool,
+    /// Whether a retry may cost a working member: `trial.rs` has found it due, or a user has asked for it.
+    pub may_retry: bool,
     pub has_broken_link: bool,
 }
 
@@ -156,11 +158,13 @@ pub(super) enum Step {
     Restart(usize),
     /// The member's failure pauses the rollout.
     Pause(usize),
+    /// An outage has ended the pause, and the last good revision serves after all.
+    PauseAgain,
     /// Members that go back get the other labels and annotations.
     SwapMetadata,
     /// The pause ends, and a retry begins.
     Resume,
-    /// The pause ends, and a first attempt begins.
+    /// The pause ends for another spec, or on request.
     StartOver,
 }
 
@@ -176,14 +180,15 @@ pub(super) enum Wait {
     KeepsItsTurn,
     /// The quorum needs the member.
     Needed,
-    /// Likewise, until the backoff is over.
-    Backoff,
+    /// The target has failed, and nothing shows that it would work now.
+    NoEvidence,
 }
 
 /// The first of these rules that applies decides.
 pub(super) fn decide(rollout: Rollout<'_>) -> Decision {
     let step = (rollout.start_over())
         .or_else(|| rollout.pause_for_a_failure())
+        .or_else(|| rollout.pause_without_evidence())
         .or_else(|| rollout.resume_after_a_false_alarm())
         .or_else(|| rollout.swap_metadata())
         .or_else(|| rollout.renew_a_pod())
@@ -219,6 +224,18 @@ impl Rollout<'_> {
         let is_new = matches!(self.phase, FirstAttempt | Retry);
         let pauses = |m: &Member| is_new && m.revision == Target && m.has_failed() && !self.is_excused(m);
         self.members.iter().position(pauses).map(Step::Pause)
+    }
+
+    /// A retry that began for a member that was down ends when that member is back.
+    fn pause_without_evidence(&self) -> Option<Step> {
+        let all_run = self.members.iter().all(|m| matches!(m.state, Healthy | Starting));
+        (self.lacks_evidence() && all_run).then_some(Step::PauseAgain)
+    }
+
+    /// Whether no member has the target in a retry, and nothing warrants a restart for it.
+    fn lacks_evidence(&self) -> bool {
+        let is_untried = self.members.iter().all(|m| m.revision == LastGood);
+        self.phase == Retry && self.service == Service::Writes && !self.may_retry && is_untried
     }
 
     /// Whether the target gets another chance before this member's failure counts.
@@ -265,13 +282,16 @@ impl Rollout<'_> {
 
     /// The target is tried again once all members that are down with it have gone back. An outage waits for no backoff.
     fn resume_for_a_retry(&self) -> Option<Step> {
-        let pause = self.pause().filter(|pause| !pause.restores)?;
+        self.pause().filter(|pause| !pause.restores)?;
         let is_due = match self.service {
             Service::NoQuorum | Service::Unreachable => self.last_good_fails_too(),
             Service::ReadsOnly if self.members.iter().any(|m| m.full && m.revision != Target) => {
-                self.is_at_rest()
+                self.may_restart && self.is_at_rest()
             }
-            _ => self.backoff_is_over && (self.last_good_fails_too() || self.can_spare_a_voter(pause)),
+            _ => {
+                (self.backoff_is_over && self.last_good_fails_too())
+                    || (self.may_retry && self.can_stop_a_voter())
+            }
         };
         let is_going_back = |m: &Member| matches!(m.state, Failed(_) | Refused) && m.revision != LastGood;
         (is_due && !self.members.iter().any(is_going_back)).then_some(Step::Resume)
@@ -289,10 +309,10 @@ impl Rollout<'_> {
             .all(|m| m.has_failed() || (matches!(m.state, Healthy | Down(_) | Lost) && !m.restarted))
     }
 
-    /// With one or two voters, a retry stops writes. It happens anyway if it is worth that, and no member is joining.
-    fn can_spare_a_voter(&self, pause: Pause) -> bool {
-        let is_worth_it = pause.is_worth_a_stop && !self.members.iter().any(|m| m.joining);
-        self.may_restart && (self.has_spare || is_worth_it) && self.voters().all(|(_, m)| m.state == Healthy)
+    /// With one or two voters, a retry stops writes. So it waits for a member that is joining.
+    fn can_stop_a_voter(&self) -> bool {
+        let grows = !self.has_spare && self.members.iter().any(|m| m.joining);
+        self.may_restart && !grows && self.voters().all(|(_, m)| m.state == Healthy)
     }
 
     fn pause(&self) -> Option<Pause> {
@@ -315,8 +335,8 @@ impl Rollout<'_> {
 
     /// Without a pause, every member needs the target. In a pause, a member goes back unless it works, or may yet work, with its revision.
     fn must_leave_its_revision(&self, m: &Member) -> bool {
-        if self.pause().is_none() {
-            return m.revision != Target;
+        if m.keeps_revision || self.pause().is_none() {
+            return m.revision != Target && !m.keeps_revision;
         }
         let is_untried = m.state == Permitted { changes_revision: true };
         let is_in_vain = m.revision == Abandoned && matches!(m.state, Down(_) | Lost);
@@ -348,7 +368,7 @@ impl Rollout<'_> {
             Down(_) => self.await_its_turn(m),
             _ if m.full => self.await_restarted_voter(),
             Impaired(_) => self.await_serving_voters(n, m),
-            Healthy | Starting | Unknown => self.await_backoff(m).or_else(|| self.await_healthy_voters(n)),
+            Healthy | Starting | Unknown => self.await_evidence().or_else(|| self.await_healthy_voters(n)),
         };
         m.held.then_some(Wait::Held).or_else(for_its_pod).or_else(|| self.await_first_start(m))
     }
@@ -380,10 +400,8 @@ impl Rollout<'_> {
             .or(is_needed.then_some(Wait::Needed))
     }
 
-    /// An outage ends a pause early. If the last good revision serves after all, a retry that stops writes waits.
-    fn await_backoff(&self, m: &Member) -> Option<Wait> {
-        let is_early = self.phase == Retry && !self.backoff_is_over && !self.has_spare && !m.stale;
-        (is_early && self.members.iter().all(|m| m.revision == LastGood)).then_some(Wait::Backoff)
+    fn await_evidence(&self) -> Option<Wait> {
+        self.lacks_evidence().then_some(Wait::NoEvidence)
     }
 
     /// A member that may be serving restarts only while all other voters are healthy, and no other member has crashed with the target.
@@ -401,7 +419,7 @@ impl Rollout<'_> {
     /// Until etcd has started with a new target, only one voter has it. So the last good revision stays in play on the others.
     fn await_first_start(&self, m: &Member) -> Option<Wait> {
         let is_new = matches!(self.phase, NoWayBack | FirstAttempt | Retry);
-        if !is_new || m.revision == Target || m.full || self.target_has_started() {
+        if !is_new || m.revision == Target || m.full || m.keeps_revision || self.target_has_started() {
             return None;
         }
         let tries = |other: &Member| match other.state {

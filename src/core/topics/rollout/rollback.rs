@@ -8,7 +8,7 @@
 use super::{
     drift,
     metadata::{self, differ},
-    upgrade,
+    trial, upgrade,
 };
 use crate::{
     action::{ClusterDecision, Wait},
@@ -38,6 +38,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     good.broken_links = health::broken_anyway(s, &good);
+    good.retry = good.retry.map(|retry| trial::record(s, retry));
     // Members keep the target during a pause, and may crash with it later.
     if let Some(retry) = good.retry.as_mut().filter(|_| crashes_with_target(s)) {
         retry.crashed = Some(true);
@@ -154,14 +155,7 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
 pub(crate) fn message(s: &ClusterSituation, version: Option<EtcdVersion>) -> Option<ReasonMessage> {
     let (_, Rollback { member, why, .. }) = s.rollback()?;
     let version = version.map(|version| format!(", with etcd {version}"));
-    let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
-    let again = match retry.map(|retry| retry.crashed) {
-        Some(_) if !s.has_quorum() => " While no quorum serves, members try both specs in turn.",
-        Some(_) if s.has_spare_voter() => " The operator tries again later, while a voter can be spared.",
-        Some(Some(false)) if s.nodes.none_for_target => " The operator tries again when a node matches it.",
-        Some(Some(false)) => " The operator tries again later, which stops writes again.",
-        Some(_) | None => "",
-    };
+    let again = trial::outlook(s);
     let message = format!(
         "member {member} failed with this spec: {why}. It goes back to the last good spec{}, and the rollout pauses.{again} Correct the spec, or run `kubectl etcd restart {}` to try again now",
         version.unwrap_or_default(),

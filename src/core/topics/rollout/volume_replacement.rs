@@ -214,7 +214,8 @@ pub(crate) fn add_successor(s: &ClusterSituation) -> Option<ClusterDecision> {
         next(s).and(under_way(s)).filter(|target| !differ(target, &s.cluster.blueprint) || grows(target))?;
     let steps =
         recorded.tls_pass.is_some() || s.staying().any(|m| m.member.blueprint.version != wanted.version);
-    if steps || s.restarting().is_some() || s.staged.is_some() || s.is_outside_window() {
+    let can_wait = s.is_outside_window() && !(grows(wanted) && s.urgent_needs.space);
+    if steps || s.restarting().is_some() || s.staged.is_some() || can_wait {
         return None;
     }
     Some(if is_known(s) {

@@ -352,14 +352,14 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
         unused.has_expired(s.now)
             || (port == Port::Client && unused.trusts.difference(&copy.trusts).any(is_distrusted))
     };
-    Some(match step.filter(|(_, step)| !is_like(copy, step, s.now) && drift::is_over(s)) {
+    Some(match step.filter(|(_, step)| !is_like(copy, step, s.now) && drift::may_change_certificates(s)) {
         // Do not compare the dates: those of a chain depend on which of its CAs a Secret trusts.
         Some((_, step)) if there.is_some_and(|has| has.id == step.id && has.trusts == step.trusts) => {
             RotationStep::Read(other.clone())
         }
         Some((from, step)) => write(other, from, &step, step.trusts.clone()),
         // A kept certificate is in no other Secret.
-        None if there.map_or(is_kept(copy), is_harmful) && drift::is_over(s) => {
+        None if there.map_or(is_kept(copy), is_harmful) && drift::may_change_certificates(s) => {
             write(other, name, copy, copy.trusts.clone())
         }
         None => RotationStep::Read(name.clone()),

@@ -247,6 +247,7 @@ async fn the_only_member_goes_back_while_its_node_is_late_and_moves_when_the_nod
     run.writes_return(delay).await;
     sleep_until(start + delay).await;
     run.assert("no retry without a node", run.watch.roll.made() == 2).await;
+    wait_pods(&run.scene, 1, "try the edit without a node", has_no_node).await;
     set_pool(&run.scene, "new", &["node2"]).await;
     run.voters_in_pool(1, "new", BOUND).await;
     run.assert("no outage beyond the bound", run.writer.longest_gap() < BOUND).await;

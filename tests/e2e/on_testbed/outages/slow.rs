@@ -63,10 +63,10 @@ async fn an_edit_with_which_peers_refuse_each_other_is_taken_back_at_the_first_m
     scene.edit("db", json!({"spec": {"options": null, "updateStrategy": null}})).await;
     rolled_back(&scene, "cannot connect", 3).await;
     println!("taken back after {:?}: {}", start.elapsed(), message(&scene.get("db").await));
-    // Each retry makes two more Pods for the same member.
+    // The retry makes two more Pods for the same member.
     assert_eq!(roll.restarted().len(), 1, "{:?}", roll.restarted());
 
-    let evicted = eventually("the leader is evicted between two retries", LIMIT, async || {
+    let evicted = eventually("the leader is evicted while no retry runs", LIMIT, async || {
         rolled_back(&scene, "cannot connect", 3).await;
         let (leader, _) = etcd::leader(&scene, "db").await?;
         let pod = scene.api::<Pod>().get(&leader).await.unwrap();

@@ -369,12 +369,14 @@ async fn a_lost_member_is_replaced_without_waiting_for_min_ready_seconds() {
 async fn the_only_member_waits_once_for_a_slow_sandbox() {
     let scene = Scene::new("late-sandbox").await;
     let watch = Watch::form(&scene, 1, json!({})).await;
-    scene.testbed.delay_pods(scene.namespace.name(), DELAY).unwrap();
+    // Longer than the 90 s of a Pod that the edit may have blocked.
+    let delay = Duration::from_secs(130);
+    scene.testbed.delay_pods(scene.namespace.name(), delay).unwrap();
     let start = Instant::now();
     scene.edit("db", good_edit()).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    converged(&scene, "db", 1, delay + LIMIT).await;
     println!("the rollout took {:?}", start.elapsed());
-    assert!(start.elapsed() >= DELAY, "the testbed did not delay the Pod");
+    assert!(start.elapsed() >= delay, "the testbed did not delay the Pod");
     watch.rolled_once(1);
     watch.finish(scene).await;
 }

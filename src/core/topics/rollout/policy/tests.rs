@@ -9,6 +9,7 @@ fn a_member_that_has_come_back_gets_the_target_before_the_next_pause() {
         state,
         joining: false,
         stale: false,
+        keeps_revision: false,
         full: false,
         restarted: true,
         crashed: false,
@@ -22,6 +23,7 @@ fn a_member_that_has_come_back_gets_the_target_before_the_next_pause() {
             has_spare: false,
             may_restart: true,
             backoff_is_over: true,
+            may_retry: true,
             has_broken_link: false,
         })
     };
