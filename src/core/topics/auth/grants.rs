@@ -9,9 +9,9 @@ use std::{
 };
 
 use crate::{
-    accounts::{Access, EtcdAccounts, Keys, PasswordCheck, UserView, UsersView},
+    accounts::{Access, EtcdAccounts, Keys, PasswordCheck, Permissions, UserView, UsersView},
     login::{PasswordId, SpecPassword},
-    topics::auth::open_watches::{PENDING, takes_reads},
+    topics::auth::open_watches::PENDING,
 };
 
 /// The prefix of every mark's name.
@@ -59,7 +59,7 @@ impl fmt::Display for UserChange {
 }
 
 /// Whether the spec may not manage the user or role with this name.
-pub(super) fn is_reserved(name: &str) -> bool {
+fn is_reserved(name: &str) -> bool {
     name == "root" || name.starts_with(MARK)
 }
 
@@ -95,6 +95,42 @@ pub fn plan(spec: &UsersView, found: &EtcdAccounts) -> Vec<UserChange> {
         changes.insert(0, UserChange::AddRole(PENDING.to_owned()));
     }
     changes
+}
+
+/// Whether these changes leave a user without a key that it may read now.
+fn takes_reads(spec: &UsersView, found: &EtcdAccounts, changes: &[UserChange]) -> bool {
+    let is_deleted = |role: &String| changes.contains(&UserChange::DeleteRole(role.clone()));
+    // Whether the roles that a user keeps cover a role that it has. Only the permissions of the spec's roles are known.
+    let is_covered = |role: &String, kept: &BTreeSet<&String>| match spec.roles.contains_key(role) {
+        true => {
+            let after: Vec<&Keys> =
+                kept.iter().filter_map(|role| spec.roles.get(*role)).flat_map(readable).collect();
+            found.roles.get(role).into_iter().flat_map(readable).all(|keys| keys.is_within(&after))
+        }
+        false => kept.contains(role) && !is_deleted(role),
+    };
+    found.users.iter().filter(|(name, _)| *name != "root").any(|(name, user)| {
+        if !spec.users.contains_key(name) {
+            // The roles of an unlisted user are not read, so it may have any one of them.
+            let mut roles = found.roles.keys().filter(|role| !is_reserved(role));
+            return changes.contains(&UserChange::DeleteUser(name.clone()))
+                || roles.any(|role| !is_covered(role, &[role].into()));
+        }
+        let mut kept: BTreeSet<&String> = user.roles.iter().collect();
+        for change in changes {
+            match change {
+                UserChange::DeleteUser(user) if user == name => kept.clear(),
+                UserChange::Grant(user, role) if user == name => kept.extend([role]),
+                UserChange::Revoke(user, role) if user == name => kept.retain(|other| *other != role),
+                _ => {}
+            }
+        }
+        user.roles.iter().any(|role| !is_covered(role, &kept))
+    })
+}
+
+fn readable(permissions: &Permissions) -> impl Iterator<Item = &Keys> {
+    permissions.iter().filter(|(_, access)| *access != Access::Write).map(|(keys, _)| keys)
 }
 
 struct Plan<'a> {
