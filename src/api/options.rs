@@ -108,6 +108,14 @@ macro_rules! options {
         )+ }
 
         impl EtcdOptions {
+    /// Whether `autoCompactionRetention` turns compaction off. etcd takes a zero in any unit for that.
+    #[must_use]
+    pub fn never_compacts(&self) -> bool {
+        self.auto_compaction_retention.as_deref().is_some_and(|text| {
+            text.parse::<i64>() == Ok(0) || crate::go_duration(text).is_some_and(|retention| retention.is_zero())
+        })
+    }
+
             /// Every option.
             pub const ALL: &'static [EtcdOption] = &[ $( EtcdOption {
                 field: $field,

@@ -193,7 +193,7 @@ mod slow {
         let output = Command::new("sh")
             .args(["-c", &format!(r#"ulimit -c 0 && ulimit -d {} && exec "$@""#, LIMIT >> 10), "sh"])
             .arg(std::env::current_exe().unwrap())
-            .args(["access::tests::a_namespace_of_ten_times", "--nocapture"])
+            .args(["access::tests::slow::a_namespace_of_ten_times", "--nocapture"])
             .env(CHILD, "1")
             .output()
             .unwrap();

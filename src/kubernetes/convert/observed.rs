@@ -1,8 +1,8 @@
 //! Converts EtcdClusters, EtcdMembers, Pods and PVCs into core's views.
 
 use etcd_operator_api::{
-    DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, Evacuation, MtlsRemovalStatus, ObservedClusterSpec,
-    StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, go_duration, labels, names, pods,
+    DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, EtcdOptions, Evacuation, MtlsRemovalStatus,
+    ObservedClusterSpec, StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, labels, names, pods,
 };
 use etcd_operator_core::{
     certificates::TlsView,
@@ -71,9 +71,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         blueprint,
         has_quota: object.spec.options.as_ref().is_some_and(|options| options.quota_backend_bytes.is_some()),
         edit_may_block_setup: resources::revision::may_block_setup(object),
-        never_compacts: (object.spec.options.as_ref())
-            .and_then(|options| options.auto_compaction_retention.as_deref())
-            .is_some_and(is_zero_retention),
+        never_compacts: object.spec.options.as_ref().is_some_and(EtcdOptions::never_compacts),
         memory_limit: memory_limit(object.spec.resources.as_ref()),
         min_ready: UpdateStrategy::min_ready(object.spec.update_strategy.as_ref()),
         pending_timeout: UpdateStrategy::pending_timeout(object.spec.update_strategy.as_ref()),
@@ -111,11 +109,6 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),
     }
-}
-
-/// etcd takes a zero in any unit for "off".
-fn is_zero_retention(text: &str) -> bool {
-    text.parse::<i64>() == Ok(0) || go_duration(text).is_some_and(|retention| retention.is_zero())
 }
 
 /// None for a limit of zero, which the kubelet does not enforce.

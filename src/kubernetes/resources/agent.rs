@@ -101,8 +101,7 @@ impl ContainerInputs {
         self.set("MAX_DATABASE_BYTES", database.to_string());
         self.set("MAX_REQUEST_BYTES", request.to_string());
         self.set("MAX_TXN_OPS", operations.to_string());
-        let retention = cluster.spec.options.as_ref().and_then(|it| it.auto_compaction_retention.as_deref());
-        if retention.is_some_and(|text| !text.contains(|c| ('1'..='9').contains(&c))) {
+        if cluster.spec.options.as_ref().is_some_and(|options| options.never_compacts()) {
             self.set("KEEPS_HISTORY", "true");
         }
     }
