@@ -482,6 +482,9 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         w.tempts = w.tempts.filter(|_| n < 100);
         let mut moved = round(w);
         w.check_harm();
+        if w.load.is_some() {
+            w.follow_advice();
+        }
         if n % 6 == 5 {
             moved |= w.person()
                 || w.person_tidies_up()

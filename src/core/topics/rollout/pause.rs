@@ -124,7 +124,9 @@ fn awaits(m: &MemberFacts, before: Option<Awaits>) -> Awaits {
     );
     match before {
         Some(Awaits::Request) => Awaits::Request,
-        Some(_) if !was_down => Awaits::Request,
+        Some(Awaits::Nothing) if !was_down => Awaits::Request,
+        // An outage has begun this attempt, and the member has come back before its restart.
+        Some(_) if !was_down && m.crashes() => Awaits::Request,
         // An injected container may come after the one in which a trial Pod waits.
         _ if has_run || is_tied || unready_injected(m).is_some() => Awaits::SpareVoter,
         _ => Awaits::TrialPod,
