@@ -6,6 +6,8 @@
 //! The member gets what a follower stores when its leader sends a raft snapshot: a `.snap` file, a snapshot and a state in the
 //! WAL, and a database at that index. Only the index differs from the member's last raft snapshot.
 
+mod members;
+mod repair;
 mod wal;
 
 use std::{
@@ -17,6 +19,7 @@ use std::{
 use etcd_operator_core::revision::above;
 use prost::Message;
 
+pub(crate) use self::repair::{Identity, repair};
 use self::wal::{Wal, crc};
 use crate::{bolt, time};
 
@@ -54,7 +57,11 @@ struct Metadata {
 
 /// The raft index that a database has applied. 0 if it has none.
 pub(crate) fn applied(database: &Path) -> io::Result<u64> {
-    let value = bolt::value(&File::open(database)?, b"meta", APPLIED)?;
+    meta_number(database, APPLIED)
+}
+
+fn meta_number(database: &Path, key: &[u8]) -> io::Result<u64> {
+    let value = bolt::value(&File::open(database)?, b"meta", key)?;
     Ok(value.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes))
 }
 
@@ -74,15 +81,14 @@ pub(crate) fn raise(member: &Path, changed: u64, index: u64) -> io::Result<()> {
     let file = SnapFile::decode(&*fs::read(snap(member, &snap_name(last.term, last.index)))?)?;
     let mut snapshot = Snapshot::decode(&*file.snapshot)?;
     (snapshot.metadata.index, snapshot.metadata.term) = (index, term);
-    let (snapshot, name) = (snapshot.encode_to_vec(), snap_name(term, index));
-    write(member, UNFINISHED, name.as_bytes())?;
-    write(&member.join("snap"), &name, &SnapFile { crc: crc(0, &snapshot), snapshot }.encode_to_vec())?;
+    write(member, UNFINISHED, snap_name(term, index).as_bytes())?;
+    write_snap(member, &snapshot)?;
     wal.commit_snapshot(index)?;
     finish(member)
 }
 
 /// Completes or undoes a [`raise`] that was interrupted. etcd does not start on a WAL that is ahead of its database.
-pub(crate) fn finish(member: &Path) -> io::Result<()> {
+fn finish(member: &Path) -> io::Result<()> {
     let Some(name) = unless_absent(fs::read_to_string(member.join(UNFINISHED)))? else { return Ok(()) };
     let wal = Wal::read(&member.join("wal"))?;
     let (last, database) = (wal.snapshot(), snap(member, "db"));
@@ -103,6 +109,15 @@ fn snap(member: &Path, name: &str) -> PathBuf {
 
 fn snap_name(term: u64, index: u64) -> String {
     format!("{term:016x}-{index:016x}.snap")
+}
+
+/// A crash leaves the whole file or none. etcd deletes a file whose name begins with `tmp`.
+fn write_snap(member: &Path, snapshot: &Snapshot) -> io::Result<()> {
+    let (folder, name) = (member.join("snap"), snap_name(snapshot.metadata.term, snapshot.metadata.index));
+    let snapshot = snapshot.encode_to_vec();
+    write(&folder, "tmp-snap", &SnapFile { crc: crc(0, &snapshot), snapshot }.encode_to_vec())?;
+    fs::rename(folder.join("tmp-snap"), folder.join(name))?;
+    File::open(folder)?.sync_all()
 }
 
 fn write(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {

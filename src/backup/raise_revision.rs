@@ -1,4 +1,5 @@
-//! Raises the revision and the raft index of a recovery's survivor before it serves again. Runs etcd twice.
+//! Raises the revision and the raft index of a recovery's survivor before it serves again. Repairs its WAL if
+//! necessary, and runs etcd twice.
 //!
 //! Clients may have seen revisions that the survivor never got, and etcd would reuse those numbers for other writes. No API
 //! call raises the revision, so it is written into the database. That is safe only after two steps:
@@ -32,6 +33,7 @@ use crate::{
     failure::Failure,
     local_etcd::{POLL_INTERVAL, QUICK_ELECTION, describe_log_line, get, is_ok},
     raft_index, revision,
+    settings::optional,
 };
 
 /// How long an etcd that is ready may take for its snapshot, and to shut down. It needs milliseconds for each.
@@ -48,8 +50,12 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
     };
     let member = PathBuf::from(data).join("member");
     let (snapshots, database) = (member.join("snap"), member.join("snap/db"));
+    let cluster_id = optional("RECOVERY_CLUSTER_ID").and_then(|id| id.parse().ok());
+    let identity = raft_index::Identity { name: flag("--name=").unwrap_or_default(), cluster_id };
     let raised = async {
-        raft_index::finish(&member)?;
+        if let Some(repair) = raft_index::repair(&member, &identity)? {
+            let _ = writeln!(io::stderr(), "{repair}");
+        }
         let (applied, version) = run(command, port, applied_index_and_version(port), |_| {}).await?;
         // A start adds two entries, so the snapshot comes right after the replay. One in the middle of a replay can record
         // the wrong voters.

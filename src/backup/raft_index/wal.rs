@@ -1,9 +1,10 @@
-//! Reads etcd's WAL to its end, and appends a raft snapshot.
+//! Reads etcd's WAL to its end, appends a raft snapshot, and writes a new WAL.
 //!
 //! A WAL file is a series of frames, followed by zeros. A frame is a length of 8 bytes, a record, and padding to a multiple of 8
 //! bytes. Each record has the CRC of all data up to its own, also across files.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{self, BufReader, Read, Seek as _, SeekFrom, Write as _},
     path::{Path, PathBuf},
@@ -12,7 +13,11 @@ use std::{
 use crc_fast::{CrcAlgorithm, Digest};
 use prost::Message;
 
+use super::{unless_absent, write};
+
 /// The kinds of `walpb.Record`.
+const METADATA: i64 = 1;
+const ENTRY: i64 = 2;
 const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
@@ -28,6 +33,24 @@ struct Record {
     crc: u32,
     #[prost(bytes = "vec", tag = "3")]
     data: Vec<u8>,
+}
+
+/// `etcdserverpb.Metadata`, at the start of each file.
+#[derive(Clone, Copy, Message)]
+pub(super) struct Ids {
+    #[prost(uint64, required, tag = "1")]
+    pub(super) member: u64,
+    #[prost(uint64, required, tag = "2")]
+    pub(super) cluster: u64,
+}
+
+/// The position of a `raftpb.Entry`.
+#[derive(Clone, Copy, Message)]
+struct Entry {
+    #[prost(uint64, required, tag = "2")]
+    term: u64,
+    #[prost(uint64, required, tag = "3")]
+    index: u64,
 }
 
 /// `raftpb.HardState`.
@@ -49,16 +72,22 @@ pub(super) struct Snapshot {
     #[prost(uint64, required, tag = "2")]
     pub(super) term: u64,
     #[prost(bytes = "vec", optional, tag = "3")]
-    conf_state: Option<Vec<u8>>,
+    pub(super) conf_state: Option<Vec<u8>>,
 }
 
 /// What a WAL ends with.
 #[derive(Default)]
 pub(super) struct Wal {
+    ids: Option<Ids>,
     state: State,
     snapshots: Vec<Snapshot>,
+    /// Every entry, also one that a later leader has replaced.
+    entries: Vec<Entry>,
+    /// The encoded entries that were asked for, by index.
+    kept: BTreeMap<u64, Vec<u8>>,
+    is_damaged: bool,
     crc: u32,
-    /// The last file, and where its last whole record ends.
+    /// The last file, and where its last record ends.
     path: PathBuf,
     end: u64,
 }
@@ -71,28 +100,95 @@ pub(super) fn crc(before: u32, data: &[u8]) -> u32 {
 }
 
 impl Wal {
-    /// Stops at a torn record, as etcd does.
     pub(super) fn read(folder: &Path) -> io::Result<Self> {
-        let mut paths = fs::read_dir(folder)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
+        Self::read_entries_after(folder, u64::MAX)
+    }
+
+    /// Keeps the entries after `index` for [`Self::rewrite`]. A damaged record is skipped.
+    pub(super) fn read_entries_after(folder: &Path, index: u64) -> io::Result<Self> {
+        let files = unless_absent(fs::read_dir(folder))?.into_iter().flatten();
+        let mut paths = files.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
         paths.sort();
         let mut wal = Self::default();
         for path in paths {
             let mut file = BufReader::new(File::open(&path)?);
+            let mut left = file.get_ref().metadata()?.len();
             (wal.path, wal.end) = (path, 0);
-            while let Some((record, bytes)) = next_record(&mut file)? {
-                if record.kind != CRC && record.crc != crc(wal.crc, &record.data) {
-                    break;
+            while let Some((record, bytes)) = next_record(&mut file, left)? {
+                (left, wal.end) = (left.saturating_sub(bytes), wal.end + bytes);
+                if record.and_then(|record| wal.take(record, index)).is_none() {
+                    wal.is_damaged = true;
+                    // The lost record may have replaced an entry that was not committed.
+                    wal.kept.split_off(&wal.state.commit.saturating_add(1));
                 }
-                match record.kind {
-                    STATE => wal.state = State::decode(&*record.data)?,
-                    SNAPSHOT => wal.snapshots.push(Snapshot::decode(&*record.data)?),
-                    _ => {}
-                }
-                (wal.crc, wal.end) = (record.crc, wal.end + bytes);
             }
         }
         Ok(wal)
+    }
+
+    /// None if the record is damaged, or the one before it is missing.
+    fn take(&mut self, record: Record, keep_after: u64) -> Option<()> {
+        let before = std::mem::replace(&mut self.crc, record.crc);
+        // The files before the first one have been purged.
+        if record.crc != crc(before, &record.data) && !(record.kind == CRC && before == 0) {
+            return None;
+        }
+        match record.kind {
+            METADATA => self.ids = Some(Ids::decode(&*record.data).ok()?),
+            ENTRY => {
+                let entry = Entry::decode(&*record.data).ok()?;
+                self.entries.push(entry);
+                self.kept.split_off(&entry.index);
+                self.kept.extend((entry.index > keep_after).then_some((entry.index, record.data)));
+            }
+            STATE => self.state = State::decode(&*record.data).ok()?,
+            SNAPSHOT => self.snapshots.push(Snapshot::decode(&*record.data).ok()?),
+            CRC => {}
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Why etcd cannot replay this WAL onto a database that has applied the entry with this index and term.
+    pub(super) fn fault(&self, index: u64, term: u64) -> Option<&'static str> {
+        let start = self.snapshot();
+        // The terms from the raft snapshot on. An entry replaces those from its index on.
+        let mut terms = vec![start.term];
+        for entry in self.entries.iter().filter(|entry| entry.index > start.index) {
+            if entry.index - start.index > terms.len() as u64 {
+                return Some("has a gap");
+            }
+            terms.truncate((entry.index - start.index) as usize);
+            terms.push(entry.term);
+        }
+        let applied = index.checked_sub(start.index).and_then(|at| terms.get(at as usize));
+        match applied {
+            _ if self.is_damaged => Some("has a damaged record"),
+            _ if self.ids.is_none() => Some("is missing"),
+            Some(has) if index <= self.state.commit || *has == term => None,
+            _ => Some("ends before the database"),
+        }
+    }
+
+    /// Writes a WAL into `folder` that begins with `snapshot`, and has the committed entries that follow without a gap. Returns its
+    /// last index.
+    pub(super) fn rewrite(&self, folder: &Path, ids: Ids, snapshot: &Snapshot) -> io::Result<u64> {
+        let entries = (snapshot.index + 1..=self.state.commit).map_while(|index| self.kept.get(&index));
+        let commit = snapshot.index + entries.clone().count() as u64;
+        let state = State { term: self.term().max(snapshot.term), vote: ids.member, commit };
+        let head = [(CRC, Vec::new()), (METADATA, ids.encode_to_vec()), (SNAPSHOT, snapshot.encode_to_vec())];
+        let records = head.into_iter().chain(entries.map(|entry| (ENTRY, entry.clone())));
+        let frames = frames(0, records.chain([(STATE, state.encode_to_vec())]));
+        write(folder, &format!("{0:016x}-{0:016x}.wal", 0), &frames).map(|()| commit)
+    }
+
+    pub(super) fn ids(&self) -> Option<Ids> {
+        self.ids
+    }
+
+    pub(super) fn commit(&self) -> u64 {
+        self.state.commit
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -112,19 +208,13 @@ impl Wal {
     pub(super) fn commit_snapshot(self, index: u64) -> io::Result<()> {
         let snapshot = Snapshot { index, term: self.term(), ..self.snapshot() };
         let state = State { commit: index, ..self.state };
-        let (mut frames, mut sum) = (Vec::new(), self.crc);
-        for (kind, data) in [(SNAPSHOT, snapshot.encode_to_vec()), (STATE, state.encode_to_vec())] {
-            sum = crc(sum, &data);
-            frames.extend(frame(&Record { kind, crc: sum, data }));
+        if self.is_damaged {
+            return Err(io::Error::other("its WAL has a damaged record"));
         }
-        let mut file = File::options().read(true).write(true).open(&self.path)?;
-        // The records that follow a damaged one must not be overwritten.
+        let mut file = File::options().write(true).open(&self.path)?;
         file.seek(SeekFrom::Start(self.end))?;
-        if bytes(&mut file, 8)?.iter().any(|byte| *byte != 0) {
-            return Err(io::Error::other(format!("{} has a damaged record", self.path.display())));
-        }
-        file.seek(SeekFrom::Start(self.end))?;
-        file.write_all(&frames)?;
+        let records = [(SNAPSHOT, snapshot.encode_to_vec()), (STATE, state.encode_to_vec())];
+        file.write_all(&frames(self.crc, records))?;
         file.sync_all()
     }
 }
@@ -135,12 +225,26 @@ fn bytes(file: &mut impl Read, count: u64) -> io::Result<Vec<u8>> {
     file.take(count).read_to_end(&mut bytes).map(|_| bytes)
 }
 
-/// A record and the size of its frame. None after the last one.
-fn next_record(file: &mut impl Read) -> io::Result<Option<(Record, u64)>> {
-    let length = bytes(file, 8)?.try_into().map_or(0, u64::from_le_bytes) & ((1 << LENGTH_BITS) - 1);
-    let padded = bytes(file, length.next_multiple_of(8))?;
-    let record = padded.get(..length as usize).filter(|_| length > 0).and_then(|it| Record::decode(it).ok());
-    Ok(record.map(|record| (record, 8 + padded.len() as u64)))
+/// A record, unless it is damaged, and the size of its frame. None after the last one. The file has `left` more bytes.
+fn next_record(file: &mut impl Read, left: u64) -> io::Result<Option<(Option<Record>, u64)>> {
+    let head = bytes(file, left.min(8))?;
+    if head.iter().all(|byte| *byte == 0) {
+        return Ok(None);
+    }
+    let length = head.try_into().map_or(left, u64::from_le_bytes) & ((1 << LENGTH_BITS) - 1);
+    let size = 8 + length.next_multiple_of(8);
+    // A damaged length must not cost memory.
+    let padded = bytes(file, if size <= left { size - 8 } else { 0 })?;
+    Ok(Some((padded.get(..length as usize).and_then(|record| Record::decode(record).ok()), size)))
+}
+
+/// The frames of records, each a kind and its data, that follow a record with the CRC `sum`.
+fn frames(mut sum: u32, records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u8> {
+    let encode = |(kind, data): (i64, Vec<u8>)| {
+        sum = crc(sum, &data);
+        frame(&Record { kind, crc: sum, data })
+    };
+    records.into_iter().flat_map(encode).collect()
 }
 
 fn frame(record: &Record) -> Vec<u8> {
@@ -157,6 +261,51 @@ mod tests {
     #[test]
     fn the_crc_is_castagnolis_and_goes_on_from_record_to_record() {
         assert_eq!((crc(0, b"123456789"), crc(crc(0, b"1234"), b"56789")), (0xe306_9283, 0xe306_9283));
+    }
+
+    /// A WAL of a new member, with these entries as term and index. An entry with the term 0 is a hard state that commits the index.
+    fn log(entries: &[(u64, u64)]) -> Vec<u8> {
+        let head = [(CRC, Vec::new()), (METADATA, Ids { member: 1, cluster: 2 }.encode_to_vec())];
+        let record = |&(term, index): &(u64, u64)| match term {
+            0 => (STATE, State { term: 3, vote: 0, commit: index }.encode_to_vec()),
+            _ => (ENTRY, Entry { term, index }.encode_to_vec()),
+        };
+        frames(0, head.into_iter().chain(entries.iter().map(record)))
+    }
+
+    fn parse(file: &[u8], applied: u64) -> Wal {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("0-0.wal"), file).unwrap();
+        Wal::read_entries_after(folder.path(), applied).unwrap()
+    }
+
+    #[test]
+    fn a_wal_must_have_the_last_entry_that_the_database_has_applied_but_need_not_commit_it() {
+        let fault = |entries: &[(u64, u64)]| parse(&log(entries), 2).fault(2, 3);
+        assert_eq!(fault(&[(1, 1), (0, 1), (3, 2)]), None);
+        assert_eq!(fault(&[(1, 1), (2, 2), (2, 3), (3, 2)]), None);
+        assert_eq!(fault(&[(1, 1), (0, 1)]), Some("ends before the database"));
+        assert_eq!(fault(&[(1, 1), (2, 2)]), Some("ends before the database"), "another leader's entry");
+        assert_eq!(fault(&[(1, 1), (1, 3)]), Some("has a gap"));
+        assert_eq!(parse(&[], 2).fault(2, 3), Some("is missing"));
+    }
+
+    #[test]
+    fn no_damaged_byte_makes_a_new_wal_commit_an_entry_that_a_later_leader_has_replaced() {
+        let whole = log(&[(1, 1), (1, 2), (0, 2), (2, 3), (2, 4), (3, 3), (3, 4), (3, 5), (0, 4)]);
+        let (folder, mut lengths) = (tempfile::tempdir().unwrap(), Vec::new());
+        for at in 0..whole.len() {
+            let mut file = whole.clone();
+            file[at] ^= 0x55;
+            let start = Snapshot { index: 1, term: 1, conf_state: None };
+            parse(&file, 1).rewrite(folder.path(), Ids::default(), &start).unwrap();
+            let new = Wal::read(folder.path()).unwrap();
+            let has = Vec::from_iter(new.entries.iter().map(|entry| (entry.term, entry.index)));
+            assert!([(1, 2), (3, 3), (3, 4)].starts_with(&has) && new.fault(1, 1).is_none(), "{at}: {has:?}");
+            lengths.push(has.len());
+        }
+        let ids = log(&[]).windows(4).position(|data| data == [8, 1, 16, 2]).unwrap();
+        assert_eq!(lengths[ids + 1], 3, "damage before the database's index costs no entry");
     }
 
     #[test]

@@ -121,15 +121,17 @@ impl Kubernetes {
                 if !self.others_are_fenced(key, &pvc_uid).await? {
                     return Ok(Outcome::Outdated);
                 }
-                let recovery =
-                    self.stored_cluster(&key.cluster).and_then(|c| c.status.as_ref()?.recovery.clone());
-                let keeps_revision = recovery.is_some_and(|recovery| {
+                let status = self.stored_cluster(&key.cluster).and_then(|c| c.status.clone());
+                let status = status.unwrap_or_default();
+                let keeps_revision = status.recovery.is_some_and(|recovery| {
                     let cannot_raise =
                         recovery.revision_not_raised.is_some() || self.0.settings.operator_image.is_none();
                     cannot_raise && quorum_loss::allows_old_revision(&recovery.request)
                 });
-                let pod = resources::recovery_pod(&member, &self.0.settings, &instruction, keeps_revision)
-                    .map_err(build_failure)?;
+                let mut pod =
+                    resources::recovery_pod(&member, &self.0.settings, &instruction, keeps_revision)
+                        .map_err(build_failure)?;
+                resources::set_cluster_id(&mut pod, status.cluster_id.unwrap_or_default());
                 self.create_pod(key, &self.with_own_secrets(key, &member, pod)).await
             }
             MemberAction::PatchPod { pod_uid, instruction, voter_label } => {

@@ -45,6 +45,7 @@ pub(crate) use address::{
 };
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
 pub(crate) use agent::prefix_restore_expires;
+pub(crate) use agent::recovery::set_cluster_id;
 pub use agent::{
     AGENT, prefix_restore_pod,
     retention::{deletion_pod, finding_pod, location_key},

@@ -1,6 +1,6 @@
 //! Puts the agent into the Pod of a recovery.
 
-use k8s_openapi::api::core::v1::{Container, PodSpec};
+use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, PodSpec};
 
 use super::{TOOLS, install_container, tools, volumes};
 
@@ -17,4 +17,11 @@ pub(in crate::resources) fn raise_revision(spec: &mut PodSpec, image: &str) {
     spec.init_containers =
         Some(vec![Container { resources: etcd.resources.clone(), ..install_container(image) }]);
     spec.volumes.get_or_insert_default().push(tools());
+}
+
+/// Gives the agent the cluster ID, which a member that has lost its WAL has nowhere else.
+pub(crate) fn set_cluster_id(pod: &mut Pod, id: String) {
+    let Some(etcd) = pod.spec.as_mut().and_then(|spec| spec.containers.first_mut()) else { return };
+    let name = "RECOVERY_CLUSTER_ID".to_owned();
+    etcd.env.get_or_insert_default().push(EnvVar { name, value: Some(id), value_from: None });
 }

@@ -1,5 +1,7 @@
 //! The revision of the survivor of a recovery.
 
+mod damaged_wal;
+
 use std::{fs, process::Command};
 
 use etcd_client::{AlarmAction, AlarmType, Compare, CompareOp, GetOptions, MemberAddOptions, Txn, TxnOp};
@@ -13,10 +15,11 @@ use super::{
     watcher::news,
 };
 
-/// Runs the agent on the data of `survivor`, which is stopped, and returns what it said. Err if it fails.
-fn try_raise(survivor: &Server) -> Result<String, String> {
+/// The agent for the data of `survivor`, which is stopped.
+fn agent(survivor: &Server) -> Command {
     let metrics = etcd_operator_testbed::reserve_port([127, 0, 0, 1]).unwrap();
-    let output = Command::new(program("etcd-operator-agent"))
+    let mut agent = Command::new(program("etcd-operator-agent"));
+    agent
         .arg("raise-revision")
         .arg(survivor.beside("etcd"))
         .arg(format!("--name={}", survivor.name))
@@ -25,9 +28,13 @@ fn try_raise(survivor: &Server) -> Result<String, String> {
         .arg(format!("--advertise-client-urls=http://{}", survivor.client))
         .arg(format!("--listen-peer-urls={}", survivor.peer_url))
         .arg(format!("--listen-metrics-urls=http://{metrics}"))
-        .args(["--force-new-cluster=true", "--initial-cluster-state=existing"])
-        .output()
-        .unwrap();
+        .args(["--force-new-cluster=true", "--initial-cluster-state=existing"]);
+    agent
+}
+
+/// Runs the agent, and returns what it said. Err if it fails.
+fn try_raise(survivor: &Server) -> Result<String, String> {
+    let output = agent(survivor).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
@@ -51,7 +58,19 @@ async fn join(first: &Server, minor: &str, name: &str, learner: bool) -> Server 
     // etcd adds no member in its first seconds.
     eventually("it is added", std::time::Duration::from_secs(60), add).await.unwrap();
     new.spawn("existing", &format!("{},{}", first.itself(), new.itself()));
-    new.until("answers", |look| look.status().is_some()).await;
+    // After a raft snapshot, a learner that has not published itself proposes nothing until it has applied an entry. The operator
+    // writes one too.
+    let write_entries = async {
+        let mut client = first.raw().await;
+        loop {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            let _ = client.delete("none", None).await;
+        }
+    };
+    tokio::select! {
+        _ = new.until("answers", |look| look.status().is_some()) => {}
+        () = write_entries, if learner => {}
+    }
     new
 }
 
