@@ -246,6 +246,7 @@ impl SupervisorState {
     /// Passes a message to its part. Returns whether a reconcile follows.
     fn receive(&mut self, message: SupervisorMsg) -> Result<bool, ActorProcessingErr> {
         let (now, scope) = (self.scope.now(), &mut self.scope);
+        scope.memory.set_slow_writes(scope.context.writes.has_slow_writes());
         match message {
             SupervisorMsg::Wake => {
                 scope.context.metrics.observe_queue_time("supervisor", scope.me.acknowledge());

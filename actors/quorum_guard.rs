@@ -104,6 +104,7 @@ impl GuardState {
 
     /// Passes events and commands back and forth until no command awaits an event.
     async fn reconcile(&mut self, myself: &ActorRef<GuardMsg>) {
+        self.machine.memory.slow_writes = self.args.context.writes.has_slow_writes();
         let mut next = Some(Event::Reconcile(self.args.context.reads.cluster(&self.args.key)));
         while let Some(event) = next.take() {
             for command in self.machine.on(event, judge, self.now()) {

@@ -14,7 +14,8 @@ use tracing::Instrument;
 
 /// Backstop in case a call never returns. An action makes at most five calls to the API server (GET, LIST, GET, POST,
 /// PATCH), and each call has its own timeout.
-const LIMIT: Duration = Duration::from_secs(6 * timeouts::API_CALL.as_secs());
+const LIMIT: Duration =
+    Duration::from_secs(4 * timeouts::API_CALL.as_secs() + 2 * timeouts::SLOW_WRITE.as_secs());
 
 /// Dropping it aborts the running tasks.
 #[derive(Debug, Default)]

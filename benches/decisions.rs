@@ -214,6 +214,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
         pdb_refuses: false,
         pdb_awaited_since: None,
         pods_in_doubt_until: Time(0),
+        slow_writes: false,
         sizes_outdated: false,
         hashes: vec![],
         padding: 0,

@@ -29,6 +29,8 @@ pub(crate) enum Fault {
     Refuse(u16),
     /// It is carried out and answered with this code.
     ApplyThen(u16),
+    /// It is carried out after this time, even if the client has left, unless its own timeout is shorter.
+    Webhook(Duration),
 }
 
 type Faults = Box<dyn FnMut(&RecordedRequest) -> Fault + Send>;
@@ -178,6 +180,22 @@ impl FakeApi {
                 std::future::pending().await
             }
             Fault::Hang => std::future::pending().await,
+            Fault::Webhook(time) => {
+                let asked =
+                    seen.query.split('&').find_map(|part| part.strip_prefix("timeout=")?.strip_suffix('s'));
+                // What `client::client` would have added.
+                let limit = Duration::from_secs(asked.map_or(10, |seconds| seconds.parse().unwrap()));
+                let (this, seen) = (self.clone(), seen.clone());
+                let admit = async move {
+                    tokio::time::sleep(time.min(limit)).await;
+                    if time < limit {
+                        this.inner().carry_out(&seen)
+                    } else {
+                        failure(504, "Timeout", "too slow")
+                    }
+                };
+                tokio::spawn(admit).await.unwrap()
+            }
             Fault::Refuse(code) => failure(code, "", "refused by the test"),
             Fault::ApplyThen(code) => {
                 carry_out();

@@ -87,6 +87,9 @@ pub type ActionFuture = BoxFuture<'static, ActionResult>;
 
 /// Writes to Kubernetes. All of them go through [`crate::access::writer::Writer`].
 pub trait KubeWrites: Send + Sync {
+    /// Whether writes get the API server's longest timeout, or one that has got it may still land.
+    fn has_slow_writes(&self) -> bool;
+
     /// Carries out a cluster action. `member_name` is the name for a member to be created. `target` is the recorded target
     /// that the action was decided on: `CreateMember` and `UpdateMember` apply no other one.
     fn act(

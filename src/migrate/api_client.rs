@@ -65,7 +65,7 @@ pub(crate) fn api_error(doing: String) -> impl FnOnce(ApiFailure) -> Failure {
 
 /// One write, with a timeout and without a retry.
 pub(crate) async fn write<T>(call: impl Future<Output = kube::Result<T>>) -> Result<T, ApiFailure> {
-    deadline(Call::Write, timeouts::API_CALL, call).await
+    deadline(Call::Write, timeouts::SLOW_WRITE, call).await
 }
 
 impl Api {

@@ -245,7 +245,7 @@ async fn acquire_ownership(
         tracing::warn!(
             "--leader-elect=false: nothing prevents a second operator from acting at the same time"
         );
-        return Ownership::without_lease();
+        return Ownership::without_lease().after_unknown_process();
     };
     acquire_exclusive(client, &settings, lease, report).await
 }

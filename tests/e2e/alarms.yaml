@@ -270,3 +270,5 @@ tests:
   volumes::a_member_keeps_its_quota_through_a_shrink_that_is_reverted: [QuotaExceedsStorage]
   volumes::members_move_to_smaller_volumes_of_another_class_and_wrong_edits_cost_none: [PodUnschedulable, QuotaExceedsStorage, StorageChangeRefused]
   volumes::slow::volumes_that_cannot_grow_are_told_and_new_members_get_the_new_size: [outage, VolumeCannotGrow]
+  "webhooks::": [outage, ObjectRefused]
+  webhooks::the_last_copy_is_recovered_without_its_wal_behind_a_webhook_that_hangs: [recovery]

@@ -236,6 +236,10 @@ impl KubeReads for Adapter {
 }
 
 impl KubeWrites for Adapter {
+    fn has_slow_writes(&self) -> bool {
+        self.real.has_slow_writes()
+    }
+
     fn act(
         &self,
         key: &ClusterKey,

@@ -256,6 +256,8 @@ pub struct ClusterSituation {
     pub list: ObservedList,
     /// Until when the create of a Pod may still land: one with an unknown outcome, or one of an actor that has ended.
     pub pods_in_doubt_until: Time,
+    /// Whether writes to the API server get its longest timeout, or one that has got it may still land.
+    pub slow_writes: bool,
     /// When the EtcdMembers were last read live from the API server.
     pub members_confirmed: Option<Time>,
     /// The API server's last error, while it keeps refusing an object of the cluster itself.

@@ -61,11 +61,18 @@ pub mod timeouts {
     pub const HELPER_START: Duration = Duration::from_secs(600);
     /// One call to the API server.
     pub const API_CALL: Duration = Duration::from_secs(10);
+    /// One write while writes are slow. The API server allows no more: enough for a webhook of 30 s to fail open.
+    pub const SLOW_WRITE: Duration = Duration::from_secs(34);
     /// One defragmentation. No shorter timeout may cut it off, because etcd continues even if the client has given up. 8 GB,
     /// etcd's recommended maximum, takes less than half an hour at 5 MB/s. A broken connection ends the call much sooner.
     pub const DEFRAGMENT: Duration = Duration::from_secs(30 * 60);
     /// How long an ambiguous call may still be proposed. Without a quorum, Raft may commit the proposal much later.
     pub const AMBIGUOUS_CALL: Duration = MEMBERSHIP_CALL;
+
+    /// How long a write to the API server may take to land. See [`crate::situation::ClusterSituation::slow_writes`].
+    pub const fn write(slow_writes: bool) -> Duration {
+        if slow_writes { SLOW_WRITE } else { API_CALL }
+    }
 }
 
 #[cfg(test)]

@@ -15,10 +15,6 @@ use crate::{
     volume::is_volume_doomed,
 };
 
-/// How long a granted restart may still delete its Pod: the requester begins within [`GRANT_TTL`], and its call to the API
-/// server times out after [`timeouts::API_CALL`].
-const RESTART: Duration = Duration::from_secs(timeouts::API_CALL.as_secs() + 3);
-
 /// How long a grant is valid: the restart must begin within this time.
 pub const GRANT_TTL: Duration = Duration::from_secs(2);
 
@@ -34,6 +30,8 @@ pub struct GuardMemory {
     pub granted: Option<Grant>,
     /// The members on unschedulable nodes.
     pub unschedulable: Vec<Uid>,
+    /// See [`crate::situation::ClusterSituation::slow_writes`].
+    pub slow_writes: bool,
     transfers: Backoff,
     transfer_not_before: Time,
     /// The member from which leadership was transferred last, and when.
@@ -46,7 +44,7 @@ pub struct GuardMemory {
 pub struct Grant {
     member: MemberId,
     pod: Uid,
-    until: Time,
+    at: Time,
 }
 
 /// What one reconcile of the guard has read from etcd.
@@ -72,6 +70,7 @@ impl GuardMemory {
             ambiguous_call,
             granted: None,
             unschedulable: Vec::new(),
+            slow_writes: false,
             transfers,
             transfer_not_before: Time(0),
             transferred: None,
@@ -79,12 +78,18 @@ impl GuardMemory {
         }
     }
 
+    /// How long a granted restart may still delete its Pod: the requester begins within [`GRANT_TTL`], and then makes one call to
+    /// the API server.
+    fn restart_time(&self) -> Duration {
+        GRANT_TTL + timeouts::write(self.slow_writes) + Duration::from_secs(1)
+    }
+
     /// Whether a restart that a previous operator process granted may still delete a Pod. Nothing is judged meanwhile.
     pub fn waits_for_previous_restart(&self, cached: &ObservedCluster, now: Time) -> bool {
         let shuts_down =
             |m: &ObservedMember| !m.member.stays() && m.pod.present().is_some_and(|pod| pod.ready);
         let permitted = cached.members.iter().any(|m| m.member.permit.is_some() || shuts_down(m));
-        permitted && self.ambiguous_call.is_some() && now.since(self.began) < RESTART
+        permitted && self.ambiguous_call.is_some() && now.since(self.began) < self.restart_time()
     }
 
     /// The evidence that [`super::judge`] needs for `change`.
@@ -143,7 +148,7 @@ impl GuardMemory {
 
     /// Records that the requester may delete this Pod now.
     pub fn grant(&mut self, member: MemberId, pod: Uid, now: Time) {
-        self.granted = Some(Grant { member, pod, until: now + RESTART });
+        self.granted = Some(Grant { member, pod, at: now });
     }
 
     /// The member whose restart was granted, if the grant could still delete its Pod when the reconcile began. The member's
@@ -151,7 +156,7 @@ impl GuardMemory {
     fn restarting(&self, cached: &ObservedCluster, began: Time) -> Option<MemberId> {
         let grant = self.granted.as_ref()?;
         let there = cached.members.iter().any(|m| m.pod.present().is_some_and(|pod| pod.uid == grant.pod));
-        (there && began < grant.until).then_some(grant.member)
+        (there && began < grant.at + self.restart_time()).then_some(grant.member)
     }
 }
 

@@ -54,8 +54,8 @@ pub struct ClusterMemory {
     pub(super) guard: GuardPart,
     /// Boxed, because a B-tree allocates eleven values at once.
     members: BTreeMap<Uid, Box<MemberMemory>>,
-    /// Until when a Pod may still land that a previous supervisor, or the actor of a member that is gone, has sent.
-    pods_in_doubt_until: Time,
+    /// The last time at which a previous supervisor, or the actor of a member that is gone, may have sent the create of a Pod.
+    pods_in_doubt_since: Option<Time>,
     /// See [`ClusterSituation::lost_node_after`].
     lost_node_after: Option<Duration>,
     timers: BTreeMap<Uid, Box<MemberTimers>>,
@@ -79,7 +79,7 @@ impl ClusterMemory {
     /// An empty memory.
     pub fn new(now: Time, lost_node_after: Option<Duration>) -> Self {
         let guard = GuardPart { list: ObservedList::Unknown { since: now }, ..GuardPart::default() };
-        Self { lost_node_after, guard, pods_in_doubt_until: now + timeouts::API_CALL, ..Self::default() }
+        Self { lost_node_after, guard, pods_in_doubt_since: Some(now), ..Self::default() }
     }
 
     /// The input of a cluster decision. None if the cache has no EtcdCluster.
@@ -113,7 +113,7 @@ impl ClusterMemory {
         let is_gone = |uid: &Uid| observed.members.iter().all(|m| m.member.uid != *uid);
         for (_, mut gone) in self.members.extract_if(.., |uid, _| is_gone(uid)) {
             gone.actor_ended(now);
-            self.pods_in_doubt_until = self.pods_in_doubt_until.max(gone.pod_in_doubt_until);
+            self.pods_in_doubt_since = self.pods_in_doubt_since.max(gone.pod_in_doubt_since);
         }
         for (_, gone) in Vec::from_iter(self.timers.extract_if(.., |uid, _| is_gone(uid))) {
             self.timers.values_mut().for_each(|timers| timers.starts.inherit(&gone.starts));
@@ -158,8 +158,10 @@ impl ClusterMemory {
             pods_in_doubt_until: self
                 .members
                 .values()
-                .map(|m| m.pod_in_doubt_until)
-                .fold(self.pods_in_doubt_until, Time::max),
+                .map(|m| m.pod_in_doubt_since)
+                .fold(self.pods_in_doubt_since, Ord::max)
+                .map_or(Time(0), |since| since + timeouts::write(own.slow_writes)),
+            slow_writes: own.slow_writes,
             members_confirmed: own.members_confirmed,
             refused: own
                 .refused

@@ -9,7 +9,7 @@ use crate::{
     links::{PeerMetrics, Peers},
     observed::ObservedMember,
     situation::{DryRun, FailedPods, RecoveryRole},
-    time::{Time, timeouts},
+    time::Time,
     view::{MemberView, PodView},
 };
 
@@ -45,8 +45,8 @@ pub struct MemberMemory {
     pub(super) attempts: Attempts,
     /// See [`crate::situation::MemberFacts::role`].
     pub(super) role: Option<RecoveryRole>,
-    /// Until when a create of its Pod with an unknown outcome may still land.
-    pub(super) pod_in_doubt_until: Time,
+    /// The last time at which a create of its Pod with an unknown outcome may have been sent.
+    pub(super) pod_in_doubt_since: Option<Time>,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
     pub(super) failing_write: Option<String>,
     /// The API server's error for the PVC expansion, and its time.
@@ -115,7 +115,7 @@ impl MemberMemory {
 
     /// Records that the create of a Pod may have been sent by now, and its outcome is not known.
     pub(crate) fn doubt_pod(&mut self, now: Time) {
-        self.pod_in_doubt_until = now + timeouts::API_CALL;
+        self.pod_in_doubt_since = Some(now);
     }
 
     /// Records that the member's actor has ended. Unless it was fenced, it may have had a create in flight. That of a waiting member

@@ -32,6 +32,11 @@ impl ClusterMemory {
         self.supervisor.signals += 1;
     }
 
+    /// Records [`crate::situation::ClusterSituation::slow_writes`].
+    pub fn set_slow_writes(&mut self, slow_writes: bool) {
+        self.set(|all| &mut all.supervisor.slow_writes, slow_writes);
+    }
+
     /// Records whether the cluster is idle and monitored, so that its members are not polled.
     pub fn set_idle(&mut self, is_idle: bool) {
         self.supervisor.is_idle = is_idle;

@@ -27,6 +27,7 @@ pub(super) struct SupervisorPart {
     pub creation_held: bool,
     pub rollout_held: bool,
     pub login: Login,
+    pub slow_writes: bool,
     pub compaction: crate::history::Compaction,
     /// See [`crate::situation::ClusterSituation::defrag_is_due`].
     pub defrag_is_due: bool,

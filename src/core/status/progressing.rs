@@ -15,6 +15,7 @@ use crate::{
     reason::Reason,
     record::RestoreStage,
     running::ready,
+    situation::MemberFacts,
     topics::{
         auth::root_password,
         recovery::{from_snapshot, restore_in_place},
@@ -23,6 +24,7 @@ use crate::{
         tls::{mtls_removal, rotation, transition},
         window,
     },
+    view::Presence,
 };
 
 pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
@@ -270,8 +272,18 @@ fn not_probed_since_start(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn only_unhealthy(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let message = "the members match the spec, but not all of them serve";
-    is_only_unhealthy(case).then(|| (Reason::Reconciled, message.into()))
+    let lacks_pod = |m: &&MemberFacts| m.pod == Presence::Absent && !m.member.dormant;
+    let message = || {
+        let Some(m) = case.s.staying().find(lacks_pod) else {
+            return (Reason::Reconciled, "the members match the spec, but not all of them serve".into());
+        };
+        let message = format!("member {} has no Pod", m.member.name);
+        match m.refused.as_ref().or(case.s.refused.as_ref()) {
+            Some(why) => (Reason::ObjectRefused, format!("{message}. Cause: {why}")),
+            None => (Reason::Reconciled, message),
+        }
+    };
+    is_only_unhealthy(case).then(message)
 }
 
 fn queued(case: &StatusInput<'_>) -> Option<ReasonMessage> {

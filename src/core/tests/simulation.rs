@@ -75,6 +75,12 @@ fn no_pod_appears_behind_a_fence() {
 }
 
 #[test]
+fn no_pod_appears_behind_a_fence_although_its_create_waits_for_a_webhook() {
+    let family = Family { first: fences::WEBHOOKS.start, one_in: 20, enough: 1_000, percent_converging: 80 };
+    family.passes(&hits(&[("second operator", &fences::PHASES), ("create", &["waits for a webhook"])]));
+}
+
+#[test]
 fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
     let family = Family { first: DEFRAGS.start, one_in: 40, enough: 500, percent_converging: 80 };
     let ends = ["Complete", "Failed", "the alarm is disarmed"];

@@ -1,33 +1,35 @@
 //! The one path for every write to the API server.
 //!
 //! A write is sent only if this process holds the Lease of the cluster's shard for longer than the call may take. It is sent
-//! once, with a timeout and a precondition on the object's version. Nothing is retried here.
+//! once, with a timeout and a precondition on the object's version. Nothing is retried here. After a slow write, the next ones get
+//! a [longer timeout](crate::leader::slow_writes).
 
-use std::{fmt::Debug, future::Future, time::Duration};
+use std::{fmt::Debug, future::Future};
 
 use etcd_operator_api::{EtcdMember, labels::MEMBER_FINALIZER};
 use etcd_operator_core::time::timeouts;
 use etcd_operator_failpoints::{self as failpoints, Failpoint};
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::{
+    NamespaceResourceScope,
+    api::core::v1::{Pod, Secret},
+};
 use kube::{
     Api, Client, Resource,
     api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     cache::{Stored, Stores},
     client::{
         error::{ApiFailure, Call},
-        limit::CallLimiter,
+        for_slow_writes,
+        limit::{CallLimiter, CallPermit},
     },
-    leader::lease::Ownership,
+    leader::{lease::Ownership, ownership::WriteTimeout, slow_writes::SLOW},
 };
-
-/// What `valid_for` must cover beyond the call's own deadline: the time between the check and the send.
-const SLACK: Duration = Duration::from_millis(500);
 
 /// The result of a create.
 #[derive(Debug, Clone, PartialEq)]
@@ -131,11 +133,11 @@ impl Writer {
         let Some(namespace) = &object.meta().namespace else {
             return Err(ApiFailure::Other(format!("{} without a namespace", K::kind(&()))));
         };
-        let api: Api<K> = Api::namespaced(self.client.0.clone(), namespace);
         // Boxed, so that the future has no room for a second object.
         let labelled = self.stores.as_ref().and_then(|stores| stores.with_shard_label(object)).map(Box::new);
         let object = labelled.as_deref().unwrap_or(object);
-        match self.change(failpoint, api.create(&PostParams::default(), object)).await {
+        let create = |api: Api<K>| async move { api.create(&PostParams::default(), object).await };
+        match self.change(failpoint, namespace, create).await {
             Ok(created) => Ok(Created::New(created)),
             Err(ApiFailure::AlreadyExists) => Ok(Created::Exists),
             Err(failure) => Err(failure),
@@ -145,11 +147,12 @@ impl Writer {
     /// The object as the API server would create it. None if only its name is taken, which is checked after admission.
     pub(crate) async fn dry_run<K: Stored + Serialize>(&self, object: &K) -> Result<Option<K>, ApiFailure> {
         let namespace = object.meta().namespace.as_deref().unwrap_or_default();
-        let api: Api<K> = Api::namespaced(self.client.0.clone(), namespace);
         let labelled = self.stores.as_ref().and_then(|stores| stores.with_shard_label(object)).map(Box::new);
         let params = PostParams { dry_run: true, ..PostParams::default() };
-        let request = api.create(&params, labelled.as_deref().unwrap_or(object));
-        match Box::pin(self.calls.acquire().await?.run(Call::Write, request)).await {
+        let create =
+            |api: Api<K>| async move { api.create(&params, labelled.as_deref().unwrap_or(object)).await };
+        // It changes nothing, so the Lease need not outlast it.
+        match self.call(self.calls.acquire().await?, true, namespace, create).await {
             Ok(admitted) => Ok(Some(admitted)),
             Err(ApiFailure::AlreadyExists) => Ok(None),
             Err(failure) => Err(failure),
@@ -167,8 +170,10 @@ impl Writer {
         patch: Value,
     ) -> Result<K, ApiFailure> {
         let patch = guarded(target, patch)?;
-        let api: Api<K> = Api::namespaced(self.client.0.clone(), &target.namespace);
-        self.change(failpoint, api.patch(&target.name, &PatchParams::default(), &Patch::Merge(&patch))).await
+        let request = |api: Api<K>| async move {
+            api.patch(&target.name, &PatchParams::default(), &Patch::Merge(patch)).await
+        };
+        self.change(failpoint, &target.namespace, request).await
     }
 
     /// PATCH of an object's status. `status` is the merge patch of the status alone, from [`crate::client::patch::diff_of`].
@@ -182,9 +187,10 @@ impl Writer {
         status: Value,
     ) -> Result<K, ApiFailure> {
         let patch = guarded(target, json!({ "status": status }))?;
-        let api: Api<K> = Api::namespaced(self.client.0.clone(), &target.namespace);
-        self.change(failpoint, api.patch_status(&target.name, &PatchParams::default(), &Patch::Merge(&patch)))
-            .await
+        let request = |api: Api<K>| async move {
+            api.patch_status(&target.name, &PatchParams::default(), &Patch::Merge(patch)).await
+        };
+        self.change(failpoint, &target.namespace, request).await
     }
 
     /// DELETE of an object in exactly this version. Finalizers and a grace period may keep it for a while.
@@ -207,7 +213,6 @@ impl Writer {
         target: &Target,
         grace_period_seconds: Option<u32>,
     ) -> Result<Deleted, ApiFailure> {
-        let api: Api<K> = Api::namespaced(self.client.0.clone(), &target.namespace);
         let params = DeleteParams {
             grace_period_seconds,
             propagation_policy: Some(PropagationPolicy::Background),
@@ -218,7 +223,8 @@ impl Writer {
             ..DeleteParams::default()
         };
         let sent = Instant::now();
-        match self.send(failpoint, api.delete(&target.name, &params)).await {
+        let delete = |api: Api<K>| async move { api.delete(&target.name, &params).await };
+        match self.send(failpoint, &target.namespace, delete).await {
             Ok(answer) => {
                 if let Some(stores) = &self.stores {
                     answer.map_left(|object| stores.record_write(object, sent)).map_right(|_| {
@@ -242,9 +248,9 @@ impl Writer {
         secret: &Secret,
     ) -> Result<Created<Secret>, ApiFailure> {
         let namespace = secret.metadata.namespace.as_deref().unwrap_or_default();
-        let api: Api<Secret> = Api::namespaced(self.client.0.clone(), namespace);
+        let create = |api: Api<Secret>| async move { api.create(&PostParams::default(), secret).await };
         let answer = match target {
-            None => self.send(Failpoint::PutSecret, api.create(&PostParams::default(), secret)).await,
+            None => self.send(Failpoint::PutSecret, namespace, create).await,
             Some(target) => self.patch_secret(target, json!({ "data": secret.data })).await,
         };
         match answer {
@@ -256,17 +262,18 @@ impl Writer {
 
     /// PATCH of a Secret.
     pub(crate) async fn patch_secret(&self, target: &Target, patch: Value) -> Result<Secret, ApiFailure> {
-        let api: Api<Secret> = Api::namespaced(self.client.0.clone(), &target.namespace);
         let patch = Patch::Merge(guarded(target, patch)?);
-        self.send(Failpoint::PutSecret, api.patch(&target.name, &PatchParams::default(), &patch)).await
+        let request =
+            |api: Api<Secret>| async move { api.patch(&target.name, &PatchParams::default(), &patch).await };
+        self.send(Failpoint::PutSecret, &target.namespace, request).await
     }
 
     /// DELETE of a client's Secret.
     pub(crate) async fn delete_secret(&self, target: &Target) -> Result<(), ApiFailure> {
-        let api: Api<Secret> = Api::namespaced(self.client.0.clone(), &target.namespace);
         let same = Preconditions { uid: Some(target.uid.clone()), resource_version: None };
         let params = DeleteParams::default().preconditions(same);
-        match self.send(Failpoint::DeleteClient, api.delete(&target.name, &params)).await {
+        let delete = |api: Api<Secret>| async move { api.delete(&target.name, &params).await };
+        match self.send(Failpoint::DeleteClient, &target.namespace, delete).await {
             Ok(_) | Err(ApiFailure::NotFound) => Ok(()),
             Err(failure) => Err(failure),
         }
@@ -296,13 +303,14 @@ impl Writer {
     /// # Errors
     /// See [`Writer::create`]. [`ApiFailure::Throttled`] (429) while the PDB allows no disruption.
     pub async fn evict_pod(&self, target: &Target) -> Result<Deleted, ApiFailure> {
-        let api: Api<Pod> = Api::namespaced(self.client.0.clone(), &target.namespace);
         // Not `Api::evict`: it sends the options under a name that the API server ignores.
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": target.name},
             "deleteOptions": {"preconditions": {"uid": target.uid}}});
         let params = PostParams::default();
-        let request = api.create_subresource::<_, Value>("eviction", &target.name, &params, &eviction);
-        match self.send(Failpoint::EvictPod, request).await {
+        let evict = |api: Api<Pod>| async move {
+            api.create_subresource::<_, Value>("eviction", &target.name, &params, &eviction).await
+        };
+        match self.send(Failpoint::EvictPod, &target.namespace, evict).await {
             Ok(_) => Ok(Deleted::Requested),
             Err(ApiFailure::NotFound) => Ok(Deleted::Gone),
             Err(failure) => Err(crate::client::error::of_eviction(failure, &target.namespace)),
@@ -310,33 +318,34 @@ impl Writer {
     }
 
     /// Sends a write whose response is the updated object, and stores that in the cache.
-    async fn change<K: Stored>(
+    async fn change<K: Stored, F: Future<Output = Result<K, kube::Error>>>(
         &self,
         failpoint: Failpoint,
-        request: impl Future<Output = Result<K, kube::Error>>,
+        namespace: &str,
+        request: impl FnOnce(Api<K>) -> F,
     ) -> Result<K, ApiFailure> {
         let sent = Instant::now();
-        let object = self.send(failpoint, request).await?;
+        let object = self.send(failpoint, namespace, request).await?;
         if let Some(stores) = &self.stores {
             stores.record_write(object.clone(), sent);
         }
         Ok(object)
     }
 
-    /// Sends one write. `request` has not been polled yet, so nothing is sent before the Lease is checked. That check comes
-    /// after the wait for a slot.
-    async fn send<T>(
+    /// Sends one write. The Lease is checked after the wait for a slot.
+    async fn send<K: Namespaced, T, F: Future<Output = Result<T, kube::Error>>>(
         &self,
         failpoint: Failpoint,
-        request: impl Future<Output = Result<T, kube::Error>>,
+        namespace: &str,
+        request: impl FnOnce(Api<K>) -> F,
     ) -> Result<T, ApiFailure> {
         let permit = self.calls.acquire().await?;
-        if !self.ownership.valid_for(timeouts::API_CALL + SLACK) {
-            return Err(ApiFailure::NotOwner);
-        }
+        let timeout = self.ownership.begin_write().ok_or(ApiFailure::NotOwner)?;
         let _sent = failpoints::before(failpoint).await;
-        // Boxed, so that only a write with a slot needs memory for its call. In a fleet, thousands may be waiting.
-        let answer = Box::pin(permit.run(Call::Write, request)).await;
+        let answer = self.call(permit, timeout != WriteTimeout::Usual, namespace, request).await;
+        if !matches!(answer, Err(ApiFailure::Ambiguous(_))) {
+            self.ownership.end_write(timeout);
+        }
         if answer.is_ok() && failpoints::after(failpoint) {
             return Err(ApiFailure::Ambiguous("the reply was lost by a failpoint".into()));
         }
@@ -345,7 +354,34 @@ impl Writer {
         }
         answer
     }
+
+    /// Makes the call with the usual or the long timeout, and notices if it is slow.
+    async fn call<K: Namespaced, T, F: Future<Output = Result<T, kube::Error>>>(
+        &self,
+        permit: CallPermit,
+        is_long: bool,
+        namespace: &str,
+        request: impl FnOnce(Api<K>) -> F,
+    ) -> Result<T, ApiFailure> {
+        let client = if is_long { for_slow_writes(&self.client.0) } else { self.client.0.clone() };
+        // Boxed, so that only a write with a slot needs memory for its call. In a fleet, thousands may be waiting.
+        let mut answer = Box::pin(permit.run_within(
+            timeouts::write(is_long),
+            Call::Write,
+            request(Api::namespaced(client, namespace)),
+        ));
+        if let Ok(answer) = timeout(SLOW, &mut answer).await {
+            return answer;
+        }
+        self.ownership.expect_slow_writes();
+        answer.await
+    }
 }
+
+/// A kind whose objects are in namespaces.
+trait Namespaced: Resource<DynamicType = (), Scope = NamespaceResourceScope> {}
+
+impl<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>> Namespaced for K {}
 
 /// Adds the resourceVersion that was read. The API server then refuses the patch if the object has changed or was recreated,
 /// because versions never repeat. The UID is left out: the API server would report a wrong UID as Invalid, not as Conflict.

@@ -36,6 +36,10 @@ use crate::{
 };
 
 impl KubeWrites for Kubernetes {
+    fn has_slow_writes(&self) -> bool {
+        self.0.writer.ownership().has_slow_writes()
+    }
+
     fn act(
         &self,
         key: &ClusterKey,

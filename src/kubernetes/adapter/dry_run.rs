@@ -9,6 +9,7 @@ use std::{
 use etcd_operator_core::{
     api::{ActionResult, Outcome},
     ids::{MemberName, Uid},
+    time::timeouts,
 };
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{LimitRange, Pod, PodSpec, ResourceQuota};
@@ -25,6 +26,9 @@ use crate::{
 
 /// Longer than from a dry run until the next Pod exists, with a grace period of 30 s.
 const RESERVED_FOR: Duration = Duration::from_secs(60);
+/// The same while the dry run, the eviction and the create may each be slow.
+const RESERVED_FOR_SLOW_WRITES: Duration =
+    RESERVED_FOR.saturating_add(timeouts::SLOW_WRITE.saturating_mul(3));
 
 /// The restarts that have passed a dry run, or are in one, by the member's UID. One edit of many clusters must not promise the
 /// same room in a ResourceQuota to each.
@@ -40,9 +44,10 @@ struct Reservation {
 
 impl Reservations {
     /// Returns those of the other clusters in the namespace. Within a cluster, the guard orders restarts.
-    fn add(&self, own: Reservation) -> Vec<Arc<Reservation>> {
+    fn add(&self, own: Reservation, slow_writes: bool) -> Vec<Arc<Reservation>> {
         let mut all = lock(&self.0);
-        all.retain(|_, other| other.at.elapsed() < RESERVED_FOR);
+        let time = if slow_writes { RESERVED_FOR_SLOW_WRITES } else { RESERVED_FOR };
+        all.retain(|_, other| other.at.elapsed() < time);
         let cluster = &own.member.cluster;
         let competes = |other: &&Arc<Reservation>| {
             other.member.cluster.namespace == cluster.namespace && other.member.cluster.uid != cluster.uid
@@ -63,7 +68,7 @@ impl Kubernetes {
         leaving: &[MemberName],
     ) -> ActionResult {
         let own = Reservation { member: key.clone(), running, next: next.spec.clone(), at: Instant::now() };
-        let others = self.0.reservations.add(own);
+        let others = self.0.reservations.add(own, self.0.writer.ownership().has_slow_writes());
         let dry_run = |pod: Pod| async move { self.0.writer.dry_run(&pod).await.map(drop) };
         let verdict = match pre_stop::or_without(next, dry_run).await {
             Ok(()) if others.is_empty() => Ok(None),

@@ -101,11 +101,11 @@ impl Gone {
     }
 
     fn contains(&self, uid: &str) -> bool {
-        self.since.get(uid).is_some_and(|since| since.elapsed() <= timeouts::API_CALL)
+        self.since.get(uid).is_some_and(|since| since.elapsed() <= timeouts::SLOW_WRITE)
     }
 
     fn expire(&mut self) {
-        while let Some((at, uid)) = self.order.pop_front_if(|(at, _)| at.elapsed() > timeouts::API_CALL) {
+        while let Some((at, uid)) = self.order.pop_front_if(|(at, _)| at.elapsed() > timeouts::SLOW_WRITE) {
             if self.since.get(&uid) == Some(&at) {
                 self.since.remove(&uid);
             }

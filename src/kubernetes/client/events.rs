@@ -6,7 +6,7 @@
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use etcd_operator_api::conditions::{cut, qualify};
-use etcd_operator_core::{condition::punctuate, reason::Reason};
+use etcd_operator_core::{condition::punctuate, reason::Reason, time::timeouts};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
     Client, Resource,
@@ -24,7 +24,8 @@ const CONTROLLER: &str = "etcd-operator";
 const QUEUE_SIZE: usize = 1_000;
 /// At most 20 Events a second.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// An Event that lands late does no harm.
+const WRITE_TIMEOUT: Duration = timeouts::SLOW_WRITE;
 /// Events sent through kube's recorders before these are replaced. A recorder keeps a 3 kB copy of each Event to
 /// aggregate repeats, has no limit, and never shrinks.
 const REMEMBERED: usize = 400;
@@ -58,6 +59,7 @@ impl Events {
         instance: String,
         dropped: impl Fn() + Send + Sync + 'static,
     ) -> Self {
+        let client = super::for_slow_writes(&client);
         let reporter = Reporter { controller: CONTROLLER.to_owned(), instance: Some(instance) };
         let (queue, mut queued) = mpsc::channel::<(Event, ObjectReference)>(QUEUE_SIZE);
         let dropped: Arc<dyn Fn() + Send + Sync> = Arc::new(dropped);

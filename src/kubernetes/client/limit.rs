@@ -17,12 +17,12 @@ use crate::client::{
     error::{ApiFailure, Call},
 };
 
-/// Longest wait for a permit. It counts towards [`timeouts::API_CALL`]: restarts and recoveries rely on no write landing
+/// Longest wait for a permit. It counts towards the call's timeout: restarts and recoveries rely on no write landing
 /// later than that after its decision.
 const MAX_WAIT: Duration = Duration::from_secs(timeouts::API_CALL.as_secs() / 2);
 
 /// How long a call may hold its permit. A call that hangs, for example on a webhook that is down, continues without the
-/// permit and stops blocking others. At most five calls for each permit are therefore in flight.
+/// permit and stops blocking others. At most five calls for each permit are therefore in flight, or 17 slow writes.
 const MAX_HOLD: Duration = Duration::from_secs(timeouts::API_CALL.as_secs() / 5);
 
 /// The limit of the whole process. Clones share it.
@@ -41,12 +41,12 @@ impl CallLimiter {
     /// Waits for a permit, in FIFO order.
     pub(crate) async fn acquire(&self) -> Result<CallPermit, ApiFailure> {
         if let Ok(permit) = self.permits.clone().try_acquire_owned() {
-            return Ok(CallPermit { left: timeouts::API_CALL, permit });
+            return Ok(CallPermit { waited: Duration::ZERO, permit });
         }
         (self.delayed)();
         let began = Instant::now();
         match timeout(MAX_WAIT, self.permits.clone().acquire_owned()).await {
-            Ok(Ok(permit)) => Ok(CallPermit { left: timeouts::API_CALL - began.elapsed(), permit }),
+            Ok(Ok(permit)) => Ok(CallPermit { waited: began.elapsed(), permit }),
             Ok(Err(_)) | Err(_) => Err(ApiFailure::TooManyCalls),
         }
     }
@@ -60,18 +60,28 @@ impl fmt::Debug for CallLimiter {
 
 /// The permit for one call.
 pub(crate) struct CallPermit {
-    left: Duration,
+    waited: Duration,
     permit: OwnedSemaphorePermit,
 }
 
 impl CallPermit {
-    /// Makes the call, within the part of the timeout that the wait has left.
-    pub(crate) async fn run<T>(
+    /// Makes the call, within [`timeouts::API_CALL`].
+    pub(crate) fn run<T>(
         self,
         call: Call,
         request: impl Future<Output = Result<T, kube::Error>>,
+    ) -> impl Future<Output = Result<T, ApiFailure>> {
+        self.run_within(timeouts::API_CALL, call, request)
+    }
+
+    /// Makes the call, within the part of `limit` that the wait has left.
+    pub(crate) async fn run_within<T>(
+        self,
+        limit: Duration,
+        call: Call,
+        request: impl Future<Output = Result<T, kube::Error>>,
     ) -> Result<T, ApiFailure> {
-        let mut answer = pin!(deadline(call, self.left, request));
+        let mut answer = pin!(deadline(call, limit.saturating_sub(self.waited), request));
         if let Ok(answer) = timeout(MAX_HOLD, &mut answer).await {
             // Holding the permit slows the whole process down in proportion to the throttled calls.
             let delay = answer.as_ref().err().map(ApiFailure::retry_after).unwrap_or_default().min(MAX_HOLD);
@@ -103,7 +113,8 @@ mod tests {
         fake_api::{FakeApi, Fault, RecordedRequest},
         leader::{
             lease::{LeaseLoop, Ownership},
-            settings::LeaseSettings,
+            settings::{DURATION, LeaseSettings, RENEW_EVERY},
+            slow_writes::REMEMBERED,
         },
     };
 
@@ -219,6 +230,11 @@ mod tests {
             assert!(writer.create(Failpoint::CreatePod, &pod("hangs")).await.is_err());
         }
         assert!(writer.ownership().valid_for(timeouts::API_CALL), "it was renewed all the time");
+        // The Lease is short again, and its renewal is due.
+        sleep(REMEMBERED).await;
+        while writer.ownership().valid_for(DURATION - RENEW_EVERY) {
+            sleep(Duration::from_millis(100)).await;
+        }
 
         api.take_log();
         api.faults(

@@ -80,19 +80,31 @@ pub(crate) fn limited(server: impl Into<ApiServer>) -> ApiServer {
 pub async fn client(server: &ApiServer, on_request: OnRequest) -> Result<Client, ConnectError> {
     let layer = tower::layer::layer_fn(|inner| Metered { inner, on_request: on_request.clone() });
     let retry_layer = tower::util::MapResultLayer::new(retry_after::into_status_error);
-    let timeout_layer = tower::util::MapRequestLayer::new(with_server_timeout);
+    let timeout_layer =
+        tower::util::MapRequestLayer::new(|request| with_server_timeout(request, timeouts::API_CALL));
     let builder = server.log_in().await?.with_layer(&timeout_layer);
     Ok(page_size::bounded(builder.with_layer(&layer).with_layer(&retry_layer).build()))
 }
 
-/// Makes the API server end a write after [`timeouts::API_CALL`]. It would go on for 34 s unless it sees the client disconnect,
-/// and a Pod could land behind a fence.
-fn with_server_timeout(mut request: Request<Body>) -> Request<Body> {
-    if request.method() != Method::GET {
-        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
-        if let Ok(uri) = format!("{path}?{query}&timeout={}s", timeouts::API_CALL.as_secs()).parse() {
-            *request.uri_mut() = uri;
-        }
+/// The same client, whose writes the API server ends only after [`timeouts::SLOW_WRITE`].
+pub(crate) fn for_slow_writes(client: &Client) -> Client {
+    let inner = client.clone();
+    let send = move |request| {
+        let inner = inner.clone();
+        async move { inner.send(with_server_timeout(request, timeouts::SLOW_WRITE)).await }
+    };
+    Client::new(tower::service_fn(send), client.default_namespace())
+}
+
+/// Makes the API server end a write after `limit`, unless the write has a timeout already. The API server would go on for
+/// [`timeouts::SLOW_WRITE`] unless it sees the client disconnect, and a Pod could land behind a fence.
+fn with_server_timeout(mut request: Request<Body>, limit: Duration) -> Request<Body> {
+    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    if request.method() != Method::GET
+        && !query.split('&').any(|part| part.starts_with("timeout="))
+        && let Ok(uri) = format!("{path}?{query}&timeout={}s", limit.as_secs()).parse()
+    {
+        *request.uri_mut() = uri;
     }
     request
 }
@@ -121,10 +133,11 @@ mod tests {
         for (method, uri, sent) in [
             (Method::POST, "/api/v1/pods?", "/api/v1/pods?&timeout=10s"),
             (Method::PATCH, "/api/v1/pods/a?&dryRun=All", "/api/v1/pods/a?&dryRun=All&timeout=10s"),
+            (Method::POST, "/api/v1/pods?&timeout=34s", "/api/v1/pods?&timeout=34s"),
             (Method::GET, "/api/v1/pods?&watch=true", "/api/v1/pods?&watch=true"),
         ] {
             let request = Request::builder().method(method).uri(uri).body(Body::empty()).unwrap();
-            assert_eq!(with_server_timeout(request).uri(), sent);
+            assert_eq!(with_server_timeout(request, timeouts::API_CALL).uri(), sent);
         }
     }
 

@@ -5,12 +5,13 @@
 //!
 //! - A replica takes only shards that are in no row.
 //! - A replica removes a shard from its own row only when its work on that shard has stopped.
-//! - A replica removes another row only when that row has not changed for the Lease's duration, as observed here. The other
+//! - A replica removes another row only when that row has not changed for its duration, as observed here. The other
 //!   replica's tenure is over by then.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
 
 use k8s_openapi::api::coordination::v1::Lease;
@@ -33,6 +34,15 @@ struct Row {
     shards: BTreeSet<u32>,
     /// Changes with each renewal. Random, because a counter would repeat itself after a restart.
     beat: u32,
+    /// How long the row lasts without a renewal.
+    #[serde(default)]
+    seconds: u32,
+}
+
+impl Row {
+    fn duration(&self) -> Duration {
+        Duration::from_secs(self.seconds.into()).max(DURATION)
+    }
 }
 
 impl ShardTable {
@@ -93,8 +103,14 @@ impl Assigner {
         row.is_some_and(|row| held.granted.union(&held.busy).all(|shard| row.shards.contains(shard)))
     }
 
-    /// Writes the next table into `lease`, and revokes this replica's surplus shards.
-    pub(crate) fn plan(&mut self, mut table: ShardTable, lease: &mut Lease) {
+    /// The duration of this replica's row.
+    pub(crate) fn duration(&self, lease: &Lease) -> Option<Duration> {
+        ShardTable::of(lease)?.0.get(&self.identity).map(Row::duration)
+    }
+
+    /// Writes the next table into `lease`, with this duration for this replica's row, and revokes its surplus shards. Returns the
+    /// duration of the Lease, which outlasts every row.
+    pub(crate) fn plan(&mut self, mut table: ShardTable, lease: &mut Lease, duration: Duration) -> Duration {
         self.remove_expired(&mut table);
         let mine = table.0.entry(self.identity.clone()).or_default().shards.clone();
         let share = table.share(&self.identity, self.shards.count() as usize);
@@ -107,8 +123,10 @@ impl Assigner {
             held.granted.retain(|shard| self.planned.contains(shard));
             shards.extend(held.busy.intersection(&mine));
         });
-        table.0.insert(self.identity.clone(), Row { shards, beat: rand::random() });
+        let seconds = duration.as_secs().try_into().unwrap_or(u32::MAX);
+        table.0.insert(self.identity.clone(), Row { shards, beat: rand::random(), seconds });
         table.write(lease);
+        table.0.values().map(Row::duration).fold(duration, Duration::max)
     }
 
     /// Grants the planned shards, once the API server has accepted the renewal.
@@ -130,7 +148,7 @@ impl Assigner {
             let same = before.get(replica).filter(|(beat, _)| *beat == row.beat);
             let since = same.map_or(now, |(_, since)| *since);
             self.beats.insert(replica.clone(), (row.beat, since));
-            *replica == self.identity || now < since + DURATION
+            *replica == self.identity || now < since + row.duration()
         });
     }
 }
@@ -153,7 +171,7 @@ mod tests {
         let mut assigner = Assigner::new(&settings).unwrap();
         assert_eq!(Some(assigner.holder()), lease.spec.as_ref().unwrap().holder_identity.as_deref());
 
-        assigner.plan(ShardTable::of(&lease).unwrap(), &mut lease);
+        assigner.plan(ShardTable::of(&lease).unwrap(), &mut lease, DURATION);
         let rows = ShardTable::of(&lease).unwrap().0.into_values();
         let shards: Vec<Vec<u32>> = rows.map(|row| row.shards.into_iter().collect()).collect();
         assert_eq!(shards, [vec![0, 1], vec![2, 3], vec![]]);

@@ -8,6 +8,8 @@
 //! - Our own tenure counts from before the renewal was sent. No other process can have observed the renewal earlier, so none
 //!   can consider it expired before we do.
 //!
+//! The Lease is longer while [writes are slow](super::slow_writes), and longer still while its own renewals are.
+//!
 //! With several shards the replicas hold the Lease together, and each renews it for its own tenure: see
 //! [`crate::leader::shards`].
 
@@ -16,6 +18,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use etcd_operator_core::time::timeouts::SLOW_WRITE;
 use k8s_openapi::{
     api::coordination::v1::{Lease, LeaseSpec},
     apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
@@ -32,11 +35,13 @@ use crate::{
     client::{
         by_name, deadline,
         error::{ApiFailure, Call},
+        for_slow_writes,
     },
     leader::{
         assignment::{Assigner, ShardTable},
         ownership::{Shared, WallClock},
-        settings::{DURATION, LEASE_CALL, LeaseSettings, MARGIN, RENEW_EVERY, RETRY_EVERY},
+        settings::{DURATION, LEASE_CALL, LONG_DURATION, LeaseSettings, MARGIN, RENEW_EVERY, RETRY_EVERY},
+        slow_writes::SLACK,
     },
 };
 
@@ -77,12 +82,15 @@ impl LeaseLoop {
         let shared = Arc::new(Shared::new(settings.name.clone(), wall));
         let (stop, stopped) = oneshot::channel();
         let candidate = Candidate {
+            slow_api: Api::namespaced(for_slow_writes(&client), &settings.namespace),
             api: Api::namespaced(client, &settings.namespace),
             assigner: Assigner::new(&settings),
             settings,
             shared: shared.clone(),
             last_written: None,
             observed: None,
+            predecessor_until: Some(Instant::now() + SLOW_WRITE + SLACK),
+            has_slow_renewals: false,
         };
         let task = tokio::spawn(candidate.run(stopped));
         Self { shared, stop: Some(stop), task: Some(task) }
@@ -112,7 +120,8 @@ impl LeaseLoop {
     }
 
     /// Ends the tenure and releases the Lease, so that the next leader need not wait for it to expire. Call this only when
-    /// all work on clusters has stopped: a call in flight would overlap with the next leader.
+    /// all work on clusters has stopped: a call in flight would overlap with the next leader. If a slow write may still land, the
+    /// Lease is left to expire.
     ///
     /// # Errors
     /// If the Lease cannot be released. It then expires.
@@ -181,6 +190,7 @@ struct ObservedRecord {
 
 struct Candidate {
     api: Api<Lease>,
+    slow_api: Api<Lease>,
     settings: LeaseSettings,
     shared: Arc<Shared>,
     /// The Lease after our last write. `None` if that write's outcome is not known.
@@ -188,6 +198,10 @@ struct Candidate {
     observed: Option<ObservedRecord>,
     /// None if the Lease is not shared with other replicas.
     assigner: Option<Assigner>,
+    /// Until when a slow write of a previous process with this identity may land. None once this process has held the Lease.
+    predecessor_until: Option<Instant>,
+    /// Whether writes of the Lease itself need the long timeout, as behind a webhook for all resources.
+    has_slow_renewals: bool,
 }
 
 impl Candidate {
@@ -205,7 +219,7 @@ impl Candidate {
             }
         }
         let held = self.shared.end("it is being given back");
-        if !held {
+        if !held || self.shared.has_writes_in_doubt() {
             return Ok(());
         }
         let began = Instant::now();
@@ -276,11 +290,22 @@ impl Candidate {
                 "another process took the Lease"
             );
         }
-        if !ours && record.holder.is_some() && !self.has_expired(&record) {
+        let is_taken = if ours {
+            self.predecessor_may_write(&lease, &record)
+        } else {
+            record.holder.is_some() && !self.has_expired(&record)
+        };
+        if is_taken {
             self.shared.wait_for(record.holder);
             return Ok(());
         }
         self.write(lease, &record, ours, started, wall).await
+    }
+
+    /// Whether this container has restarted, and a slow write from before may still land.
+    fn predecessor_may_write(&self, lease: &Lease, record: &Record) -> bool {
+        let duration = || self.assigner.as_ref().map_or(Some(record.duration()), |it| it.duration(lease));
+        self.predecessor_until.is_some_and(|until| Instant::now() < until) && duration() > Some(DURATION)
     }
 
     /// Observes the record, and returns whether it has been unchanged for its duration. Only the local clock counts.
@@ -304,14 +329,15 @@ impl Candidate {
                 annotations: Some([self.annotation()].into()),
                 ..Default::default()
             },
-            spec: Some(self.spec(now(wall), 0, wall)),
+            spec: None,
         };
+        let duration = self.next_duration(started, wall);
+        lease.spec = Some(self.spec(now(wall), 0, wall, duration));
         if let Some(assigner) = &mut self.assigner {
-            assigner.plan(ShardTable::default(), &mut lease);
+            assigner.plan(ShardTable::default(), &mut lease, duration);
         }
-        let created =
-            deadline(Call::Write, LEASE_CALL, self.api.create(&PostParams::default(), &lease)).await?;
-        self.keep(created, started, wall);
+        let created = self.send(&lease).await?;
+        self.keep(created, started, wall, duration);
         Ok(())
     }
 
@@ -326,51 +352,75 @@ impl Candidate {
         wall: SystemTime,
     ) -> Result<(), ApiFailure> {
         let mut transitions = record.transitions.unwrap_or(0);
+        let duration = self.next_duration(started, wall);
+        let mut longest = duration;
         if let Some(assigner) = &mut self.assigner {
             let table = ShardTable::of(&lease).filter(|_| ours).unwrap_or_default();
             if !assigner.is_in(&table) {
                 self.shared.end("its shards were taken away");
             }
-            assigner.plan(table, &mut lease);
+            longest = assigner.plan(table, &mut lease, duration);
             // client-go compares times in whole seconds. Without this change it would miss a renewal right after another
             // replica's.
             transitions = transitions.checked_add(1).unwrap_or(0);
         }
         lease.spec = Some(if ours {
-            self.spec(record.acquired.clone().unwrap_or_else(|| now(wall)), transitions, wall)
+            self.spec(record.acquired.clone().unwrap_or_else(|| now(wall)), transitions, wall, longest)
         } else {
-            self.spec(now(wall), transitions.saturating_add(1), wall)
+            self.spec(now(wall), transitions.saturating_add(1), wall, longest)
         });
         lease.metadata.managed_fields = None;
         lease.metadata.annotations.get_or_insert_default().extend([self.annotation()]);
-        let params = PostParams::default();
-        let replace = self.api.replace(&self.settings.name, &params, &lease);
-        let written = deadline(Call::Write, LEASE_CALL, replace).await?;
-        self.keep(written, started, wall);
+        let written = self.send(&lease).await?;
+        self.keep(written, started, wall, duration);
         Ok(())
     }
 
-    fn keep(&mut self, lease: Lease, started: Instant, wall: SystemTime) {
+    /// The tenure counts from before a renewal, and must last until the next one is answered. So slow renewals count twice.
+    fn next_duration(&self, started: Instant, wall: SystemTime) -> Duration {
+        let extra = if self.has_slow_renewals { 2 * SLOW_WRITE } else { Duration::ZERO };
+        let tenure = |slow_writes| extra + if slow_writes { LONG_DURATION } else { DURATION } - MARGIN;
+        self.shared.next_tenure(started, wall, tenure) + MARGIN
+    }
+
+    /// Creates the Lease, or replaces the version that was read.
+    async fn send(&mut self, lease: &Lease) -> Result<Lease, ApiFailure> {
+        let (api, limit) =
+            if self.has_slow_renewals { (&self.slow_api, SLOW_WRITE) } else { (&self.api, LEASE_CALL) };
+        let (params, sent) = (PostParams::default(), Instant::now());
+        let answer = match lease.resource_version() {
+            None => deadline(Call::Write, limit, api.create(&params, lease)).await,
+            Some(_) => deadline(Call::Write, limit, api.replace(&self.settings.name, &params, lease)).await,
+        };
+        match answer {
+            Ok(_) => self.has_slow_renewals &= sent.elapsed() >= LEASE_CALL / 2,
+            // A holder spends the rest of its short Lease on short attempts, in case only a connection is dead.
+            Err(_) => self.has_slow_renewals |= sent.elapsed() >= limit && self.shared.current().is_none(),
+        }
+        answer
+    }
+
+    fn keep(&mut self, lease: Lease, started: Instant, wall: SystemTime, duration: Duration) {
         if lease.resource_version().is_none() {
             tracing::error!(lease = self.settings.name, "the API server returned a Lease without a version");
             return;
         }
         self.last_written = Some(lease);
-        self.observed = None;
+        (self.observed, self.predecessor_until) = (None, None);
         if let Some(assigner) = &self.assigner {
             assigner.accepted();
         }
-        self.shared.extend(started + (DURATION - MARGIN), wall + (DURATION - MARGIN));
+        self.shared.extend(started + (duration - MARGIN), wall + (duration - MARGIN));
     }
 
     fn annotation(&self) -> (String, String) {
         (WATCHES.to_owned(), format!("{}={}", self.holder(), self.settings.watches.join(",")))
     }
 
-    fn spec(&self, acquired: MicroTime, transitions: i32, wall: SystemTime) -> LeaseSpec {
+    fn spec(&self, acquired: MicroTime, transitions: i32, wall: SystemTime, duration: Duration) -> LeaseSpec {
         LeaseSpec {
             holder_identity: Some(self.holder().to_owned()),
-            lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(duration.as_secs()).ok(),
             acquire_time: Some(acquired),
             renew_time: Some(now(wall)),
             lease_transitions: Some(transitions),
@@ -394,8 +444,7 @@ impl Candidate {
         if self.assigner.as_ref().is_none_or(|assigner| assigner.leave(&mut free)) {
             free.spec = Some(LeaseSpec {
                 holder_identity: Some(String::new()),
-                lease_duration_seconds: Some(1),
-                ..self.spec(now(wall), record.transitions.unwrap_or(0), wall)
+                ..self.spec(now(wall), record.transitions.unwrap_or(0), wall, Duration::from_secs(1))
             });
         }
         let params = PostParams::default();

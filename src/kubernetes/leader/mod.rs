@@ -6,3 +6,4 @@ pub mod other_operators;
 pub(crate) mod ownership;
 pub mod settings;
 pub mod shards;
+pub(crate) mod slow_writes;

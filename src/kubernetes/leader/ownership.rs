@@ -9,10 +9,14 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use etcd_operator_core::time::timeouts;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
+
+use super::slow_writes::{SLACK, SlowWrites};
+use crate::util::lock;
 
 /// Reads the wall clock. Tests replace it.
 pub(crate) type WallClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
@@ -38,17 +42,65 @@ pub struct Ownership {
     tenure: Option<(Arc<Shared>, u64)>,
     /// Whether the shard was released. `None` for the tenure as a whole.
     released: Option<Arc<AtomicBool>>,
+    slow_writes: Arc<Mutex<SlowWrites>>,
+}
+
+/// The timeout of one write, which the Lease outlasts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteTimeout {
+    Usual,
+    /// [`timeouts::SLOW_WRITE`]. The write may land until this time.
+    Long(Instant),
 }
 
 impl Ownership {
     /// Always valid: for `--leader-elect=false` and for tests. The caller must ensure that there is no second process.
-    pub const fn without_lease() -> Self {
-        Self { tenure: None, released: None }
+    pub fn without_lease() -> Self {
+        Self { tenure: None, released: None, slow_writes: Arc::default() }
+    }
+
+    /// Assumes that a previous process has just sent a slow write. Only a Lease would tell.
+    #[must_use]
+    pub fn after_unknown_process(self) -> Self {
+        lock(&self.slow_writes).begin();
+        self
+    }
+
+    /// The timeout for a write that is sent now. None if the Lease may expire before even the usual one.
+    pub(crate) fn begin_write(&self) -> Option<WriteTimeout> {
+        // Under this lock, so that no renewal shortens the Lease meanwhile, and no release overlooks the write.
+        let mut slow_writes = lock(&self.slow_writes);
+        if slow_writes.are_expected() && self.valid_for(timeouts::SLOW_WRITE + SLACK) {
+            return Some(WriteTimeout::Long(slow_writes.begin()));
+        }
+        self.valid_for(timeouts::API_CALL + SLACK).then_some(WriteTimeout::Usual)
+    }
+
+    /// Records that the outcome of a write is known.
+    pub(crate) fn end_write(&self, timeout: WriteTimeout) {
+        if let WriteTimeout::Long(until) = timeout {
+            lock(&self.slow_writes).end(until);
+        }
+    }
+
+    /// Records that a write is slow. The next renewal extends the Lease, and writes then get the long timeout.
+    pub(crate) fn expect_slow_writes(&self) {
+        lock(&self.slow_writes).expect();
+    }
+
+    /// Whether a write with the long timeout may be sent, or may still land.
+    pub fn has_slow_writes(&self) -> bool {
+        lock(&self.slow_writes).are_possible()
+    }
+
+    /// The time until which a write with the long timeout may still land. None if there is no such write.
+    pub(crate) fn writes_in_doubt_until(&self) -> Option<Instant> {
+        lock(&self.slow_writes).in_doubt_until()
     }
 
     /// Ownership of one shard, which can end while the tenure continues.
     pub(crate) fn for_shard(&self) -> Self {
-        Self { tenure: self.tenure.clone(), released: Some(Arc::default()) }
+        Self { released: Some(Arc::default()), ..self.clone() }
     }
 
     /// Ends an ownership from [`Ownership::for_shard`].
@@ -112,6 +164,8 @@ pub(crate) struct Shared {
     wall: WallClock,
     tenure: Mutex<Tenure>,
     state: watch::Sender<LeaseState>,
+    /// Locked before `tenure`.
+    slow_writes: Arc<Mutex<SlowWrites>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -130,7 +184,13 @@ impl Tenure {
 impl Shared {
     pub(crate) fn new(name: String, wall: WallClock) -> Self {
         let (state, _) = watch::channel(LeaseState::Waiting { holder: None });
-        Self { name, wall, tenure: Mutex::new(Tenure { term: 0, until: None }), state }
+        Self {
+            name,
+            wall,
+            tenure: Mutex::new(Tenure { term: 0, until: None }),
+            state,
+            slow_writes: Arc::default(),
+        }
     }
 
     pub(crate) fn wall(&self) -> SystemTime {
@@ -143,7 +203,33 @@ impl Shared {
 
     pub(crate) fn current(self: &Arc<Self>) -> Option<Ownership> {
         let tenure = self.tenure();
-        tenure.until.map(|_| Ownership { tenure: Some((self.clone(), tenure.term)), released: None })
+        let slow_writes = self.slow_writes.clone();
+        tenure.until.map(|_| Ownership {
+            tenure: Some((self.clone(), tenure.term)),
+            released: None,
+            slow_writes,
+        })
+    }
+
+    /// The tenure that a renewal is to get, which began at these times. `choose` is told whether writes are slow. The renewal may land
+    /// without an answer, so a tenure that would outlast it is shortened now.
+    pub(crate) fn next_tenure(
+        &self,
+        started: Instant,
+        wall: SystemTime,
+        choose: impl FnOnce(bool) -> Duration,
+    ) -> Duration {
+        let slow_writes = lock(&self.slow_writes);
+        let time = choose(slow_writes.are_possible());
+        if let Some(until) = &mut self.tenure().until {
+            *until = (until.0.min(started + time), until.1.min(wall + time));
+        }
+        time
+    }
+
+    /// Whether a write with the long timeout may still land.
+    pub(crate) fn has_writes_in_doubt(&self) -> bool {
+        lock(&self.slow_writes).in_doubt_until().is_some()
     }
 
     /// Extends the tenure, or begins a new one if there is none.

@@ -7,6 +7,9 @@ use crate::leader::shards::Shards;
 /// How long a Lease lasts without a renewal. client-go's default, in whole seconds on the wire.
 pub const DURATION: Duration = Duration::from_secs(15);
 
+/// The same while writes are slow. It leaves the same time between a write's timeout and the end of the Lease, and a second more.
+pub const LONG_DURATION: Duration = Duration::from_secs(40);
+
 /// Counted from when a renewal was sent. Four renewals may fail before the Lease expires.
 pub const RENEW_EVERY: Duration = Duration::from_secs(3);
 

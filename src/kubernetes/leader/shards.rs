@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, num::NonZeroU32};
 
-use tokio::sync::watch::Sender;
+use tokio::{sync::watch::Sender, time::sleep_until};
 
 use crate::leader::ownership::Ownership;
 
@@ -98,10 +98,16 @@ impl Shard {
         let _ = self.held.subscribe().wait_for(|held| !held.granted.contains(&self.index)).await;
     }
 
-    /// Call this when all work on the shard's clusters has stopped.
+    /// Call this when all work on the shard's clusters has stopped. Another replica gets the shard once no slow write can land.
     pub fn release(self) {
         self.ownership.release_shard();
-        self.held.send_if_modified(|held| held.busy.remove(&self.index));
+        let until = self.ownership.writes_in_doubt_until();
+        let free = move || _ = self.held.send_if_modified(|held| held.busy.remove(&self.index));
+        let Some(until) = until else { return free() };
+        tokio::spawn(async move {
+            sleep_until(until).await;
+            free();
+        });
     }
 }
 

@@ -63,5 +63,6 @@ mod testbed;
 mod tls;
 mod upgrades;
 mod volumes;
+mod webhooks;
 
 use etcd_operator_e2e as support;

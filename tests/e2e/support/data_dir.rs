@@ -23,6 +23,11 @@ pub fn wipe_all(members: &[String]) {
     });
 }
 
+/// Deletes the member's write-ahead log, and ends its process.
+pub fn remove_wal(member: &str) {
+    spoil(&[member.to_owned()], |data| std::fs::remove_dir_all(data.join("member/wal")).unwrap());
+}
+
 /// Overwrites a part of the longest record in the member's write-ahead log, and ends its process. In the longest the
 /// middle is surely content. Not the length before it: a record that seems to go on behind the file's end is cut off by
 /// etcd, which goes on without.

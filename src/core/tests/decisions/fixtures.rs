@@ -410,6 +410,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
         pdb_refuses: false,
         pdb_awaited_since: None,
         pods_in_doubt_until: Time(0),
+        slow_writes: false,
         sizes_outdated: false,
         hashes: vec![],
         padding: 0,

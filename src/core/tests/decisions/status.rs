@@ -425,3 +425,13 @@ fn what_the_spec_asks_for_and_may_do_harm_is_told_and_makes_nothing_degraded() {
     s.cluster.refused = vec![RefusedField { field: "spec.x".into(), why: "no".into() }];
     assert!(report(&s).spec_warnings.is_some());
 }
+
+#[test]
+fn a_member_without_a_pod_does_not_match_the_spec() {
+    let mut s = cluster(3, vec![voter(0), voter(1), MemberFacts { pod: Presence::Absent, ..dead(2) }]);
+    assert_eq!(report(&s).progressing.message.trim_end_matches('.'), "member m2 has no Pod");
+    s.refused = Some("a write to the API server fails".into());
+    let progressing = report(&s).progressing;
+    assert_eq!(says(&progressing), (ConditionStatus::False, Reason::ObjectRefused));
+    assert!(progressing.message.contains("has no Pod. Cause: a write"), "{}", progressing.message);
+}

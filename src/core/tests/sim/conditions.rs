@@ -6,6 +6,7 @@ use etcd_operator_core::{
     reason::Reason,
     situation::ClusterSituation,
     status::Report,
+    view::Presence,
 };
 
 /// How the conditions contradict each other or the facts. None if they do not.
@@ -36,6 +37,11 @@ pub(crate) fn contradiction(s: &ClusterSituation, report: &Report) -> Option<&'s
                 && s.members.is_empty()
                 && degraded.reason == Reason::ObjectRefused,
             "a member that cannot be created is starting",
+        ),
+        (
+            says("the members match the spec")
+                && s.staying().any(|m| m.pod == Presence::Absent && !m.member.dormant),
+            "a member without a Pod matches the spec",
         ),
         (
             says("the cluster matches its spec") && !report.accepted,

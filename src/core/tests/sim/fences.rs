@@ -1,6 +1,8 @@
 //! Schedules in which members lose their Pods just as a recovery or a restore in place fences them. The creates of their next Pods
 //! are slow, or end without an answer and land later. The operator crashes in each phase, or loses its Lease to a second one.
 //!
+//! In the schedules of [`WEBHOOKS`], a webhook hangs from time to time, and a write then takes up to 34 s.
+//!
 //! Property, in all schedules: no Pod appears behind the fence.
 
 use std::{ops::Range, time::Duration};
@@ -21,10 +23,23 @@ use super::{
 /// The seeds of these schedules.
 pub(crate) const FENCES: Range<u64> = 650_000_000_000..650_100_000_000;
 
+/// Those of them with a webhook.
+pub(crate) const WEBHOOKS: Range<u64> = FENCES.start + 50_000_000..FENCES.end;
+
 #[derive(Clone, Default)]
 pub(crate) struct Fences {
+    has_webhook: bool,
+    /// Until when writes get the long timeout, and until when one that has got it may land.
+    slow_until: Time,
+    in_doubt_until: Time,
     /// The phase after the last step.
     phase: &'static str,
+}
+
+impl Fences {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { has_webhook: WEBHOOKS.contains(&seed), ..Self::default() }
+    }
 }
 
 /// The phases in which a fence holds, or is about to.
@@ -50,6 +65,9 @@ impl World {
         let phase = self.phase();
         let Some(fences) = &mut self.fences else { return };
         let is_new = std::mem::replace(&mut fences.phase, phase) != phase && !phase.is_empty();
+        if fences.has_webhook && self.chance.percent(5) {
+            fences.slow_until = self.now + Duration::from_secs(self.chance.below(60));
+        }
         let pods: Vec<M> = self.server.pods.iter().map(|pod| pod.m).collect();
         match self.chance.below(100) {
             0..15 if is_new => {
@@ -105,7 +123,21 @@ impl World {
     }
 
     fn within_timeout(&mut self) -> Time {
-        self.now + Duration::from_millis(self.chance.below(timeouts::API_CALL.as_millis() as u64))
+        let slow = self.fences.as_mut().filter(|fences| self.now < fences.slow_until);
+        let timeout = timeouts::write(slow.is_some());
+        let takes = Duration::from_millis(self.chance.below(timeout.as_millis() as u64));
+        if let Some(fences) = slow {
+            fences.in_doubt_until = self.now + timeout;
+        }
+        if takes > timeouts::API_CALL {
+            self.coverage.hit("create", "waits for a webhook");
+        }
+        self.now + takes
+    }
+
+    /// What the operator's writer would say. A new process learns it too, as if it had no Lease to wait for.
+    pub(crate) fn has_slow_writes(&self) -> bool {
+        self.fences.as_ref().is_some_and(|fences| self.now < fences.slow_until.max(fences.in_doubt_until))
     }
 
     fn disturbs(&mut self, call: &ApiCall) -> bool {

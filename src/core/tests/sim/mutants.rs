@@ -32,6 +32,8 @@ pub(crate) enum Mutant {
     FenceSkipped,
     /// The create of a Pod with an unknown outcome is not waited for.
     LateCreateIgnored,
+    /// Every write counts as over after 10 s. This has the schedules with a webhook.
+    SlowWritesIgnored,
     /// A member is defragmented while a voter does not serve. This and the next have the schedules with defragmentation.
     DefragAnyTime,
     /// The leader is defragmented without a transfer.

@@ -5,7 +5,7 @@ use super::{
     defrags::DEFRAGS,
     disasters::DISASTERS,
     edits::EDITS,
-    fences::FENCES,
+    fences::{FENCES, WEBHOOKS},
     mutants::Mutant,
     restores::RESTORES,
     rotations::ROTATIONS,
@@ -99,6 +99,12 @@ const IN_RESTORES: Planted = Planted {
     ],
 };
 
+const IN_WEBHOOKS: Planted = Planted {
+    first: WEBHOOKS.start,
+    within: 1_000,
+    faults: &[(Mutant::SlowWritesIgnored, 4, "behind the fence")],
+};
+
 const IN_FENCES: Planted = Planted {
     first: FENCES.start,
     within: 1_000,
@@ -144,6 +150,7 @@ pub(crate) fn chosen() -> Option<Mutant> {
         IN_SLOW,
         IN_RESTORES,
         IN_FENCES,
+        IN_WEBHOOKS,
         IN_DEFRAGS,
         IN_TLS,
         IN_ROTATIONS,
@@ -200,6 +207,7 @@ fn planted_faults_in_restores_and_defragmentation_are_caught() {
 #[test]
 fn an_operator_that_skips_the_fence_is_caught() {
     IN_FENCES.assert_caught();
+    IN_WEBHOOKS.assert_caught();
 }
 
 #[test]

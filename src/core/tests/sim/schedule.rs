@@ -104,7 +104,7 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         w.server = Server::new([3, 3, 5, 2, 3][seed as usize % 5], false);
         (profile.calm, w.lost_node_after, w.tempts) = (true, None, None);
         fair(&mut w);
-        (w.fair, w.fences) = (false, Some(Fences::default()));
+        (w.fair, w.fences) = (false, Some(Fences::new(seed)));
         w.restores = seed.is_multiple_of(2).then(|| Restores::new(false));
     }
     if DEFRAGS.contains(&seed) || HISTORY.contains(&seed) {
@@ -269,6 +269,9 @@ fn with<T>(w: &mut World, f: impl FnOnce(&mut Operator, &mut World) -> T) -> T {
         w.observe(Event::OperatorStarted);
         Operator::new(w.now, w.lost_node_after)
     });
+    let slow_writes = w.has_slow_writes() && w.mutant != Some(Mutant::SlowWritesIgnored);
+    operator.memory.set_slow_writes(slow_writes);
+    operator.guard.iter_mut().for_each(|guard| guard.machine.memory.slow_writes = slow_writes);
     let result = f(&mut operator, w);
     w.operator = Some(operator);
     result

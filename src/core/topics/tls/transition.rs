@@ -24,7 +24,9 @@ use crate::{
 
 /// Minimum length of a pass. A reversed pass may look finished while a write to an EtcdMember is still in flight: one call
 /// for the status write that reverses it, and one for that write.
-const SHORTEST_PASS: Duration = timeouts::API_CALL.saturating_mul(2);
+fn shortest_pass(s: &ClusterSituation) -> Duration {
+    2 * timeouts::write(s.slow_writes)
+}
 
 fn target(s: &ClusterSituation) -> Option<&MemberTls> {
     s.cluster.recorded.target.as_ref().map(|target| &target.blueprint.tls)
@@ -103,7 +105,7 @@ fn is_over(s: &ClusterSituation) -> bool {
             && s.list.at(url).is_some_and(|listed| !listed.is_learner && listed.has_schemes_of(url))
     };
     // A clock that was set back must not block the pass for as long as it is behind.
-    let recent = |pass: &Pass| pass.since <= s.now && s.now.since(pass.since) < SHORTEST_PASS;
+    let recent = |pass: &Pass| pass.since <= s.now && s.now.since(pass.since) < shortest_pass(s);
     let listed = s.list.list().map(|list| list.members.len());
     s.is_formed()
         && !s.cluster.recorded.tls_pass.as_ref().is_some_and(recent)

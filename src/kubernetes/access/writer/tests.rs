@@ -175,3 +175,133 @@ async fn a_status_patch_carries_the_version_and_only_what_changed() {
 async fn an_object_that_was_never_read_cannot_be_written_to() {
     assert!(Target::of(&pod()).is_err());
 }
+
+/// Writes behind a webhook that hangs and fails open.
+mod webhook {
+    use std::num::NonZeroU32;
+
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::leader::{settings::DURATION, shards::Shards, slow_writes::REMEMBERED};
+
+    const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/o/leases/l";
+    const LONGEST: Duration = Duration::from_secs(33);
+
+    fn start(api: &FakeApi, identity: &str, shards: &Shards) -> LeaseLoop {
+        let (namespace, name, shards) = ("o".into(), "l".into(), shards.clone());
+        let settings = LeaseSettings { namespace, name, identity: identity.into(), shards, watches: vec![] };
+        LeaseLoop::start(api.client(), settings)
+    }
+
+    fn hang(api: &FakeApi, resource: &'static str, time: Duration) {
+        api.faults(move |request| {
+            let is_hit = request.method != http::Method::GET && request.path.contains(resource);
+            if is_hit { Fault::Webhook(time) } else { Fault::None }
+        });
+    }
+
+    async fn times_out(writer: &Writer) {
+        let first = writer.create(Failpoint::CreatePod, &pod()).await;
+        assert!(matches!(first, Err(ApiFailure::Ambiguous(_))), "{first:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_second_attempt_gets_through_and_the_lease_is_long_only_while_writes_are_slow() {
+        let api = FakeApi::default();
+        let lease = start(&api, "a", &Shards::default());
+        let writer = Writer::new(api.client(), lease.acquired().await, calls());
+        let seconds = || api.get(LEASE).unwrap()["spec"]["leaseDurationSeconds"].clone();
+        hang(&api, "pods", LONGEST);
+        assert!(!writer.ownership().has_slow_writes());
+        times_out(&writer).await;
+        let pod = created(&writer).await;
+        assert_eq!((seconds(), writer.ownership().has_slow_writes()), (json!(40), true));
+        let deleted = writer.delete::<Pod>(Failpoint::DeletePod, &Target::of(&pod).unwrap()).await;
+        assert_eq!(deleted, Ok(Deleted::Requested));
+
+        sleep(REMEMBERED).await;
+        assert_eq!((seconds(), writer.ownership().has_slow_writes()), (json!(15), false));
+        assert!(!writer.ownership().valid_for(DURATION));
+        assert!(writer.dry_run(&self::pod()).await.unwrap().is_some(), "a dry run needs one attempt");
+        created(&writer).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_successor_begins_before_a_slow_create_has_landed() {
+        for count in [1, 2] {
+            for (end, successor) in [("crash", "b"), ("crash", "a"), ("exit", "b"), ("handover", "b")] {
+                if (count, end) == (1, "handover") {
+                    continue;
+                }
+                let api = FakeApi::default();
+                let [first, second] = [0; 2].map(|_| Shards::new(NonZeroU32::new(count).unwrap()));
+                let lease = start(&api, "a", &first);
+                let shard = first.take(count - 1, &lease.acquired().await).await;
+                let writer = Writer::new(api.client(), shard.ownership().clone(), calls());
+                hang(&api, "pods", LONGEST);
+                times_out(&writer).await;
+                timeout(Duration::from_secs(1), created(&writer)).await.unwrap_err();
+                let _running = match end {
+                    "crash" => {
+                        drop(lease);
+                        None
+                    }
+                    "exit" => {
+                        shard.release();
+                        lease.release().await.unwrap();
+                        None
+                    }
+                    _ => {
+                        shard.release();
+                        Some(lease)
+                    }
+                };
+                let (began, next) = (Instant::now(), start(&api, successor, &second));
+                second.take(count - 1, &next.acquired().await).await;
+                assert!(api.get(POD).is_some(), "{count} shards, {end}, {successor}: the Pod may still land");
+                assert!(began.elapsed() < Duration::from_secs(50), "{:?}", began.elapsed());
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_lease_is_released_at_once_if_every_slow_write_was_answered() {
+        let api = FakeApi::default();
+        let lease = start(&api, "a", &Shards::default());
+        let writer = Writer::new(api.client(), lease.acquired().await, calls());
+        hang(&api, "pods", LONGEST);
+        times_out(&writer).await;
+        created(&writer).await;
+        lease.release().await.unwrap();
+        timeout(Duration::from_secs(1), start(&api, "b", &Shards::default()).acquired()).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_webhook_that_also_holds_up_the_lease_stops_no_write() {
+        for seconds in [4, 10, 33] {
+            let api = FakeApi::default();
+            hang(&api, "/", Duration::from_secs(seconds));
+            let lease = start(&api, "a", &Shards::default());
+            let ownership = timeout(Duration::from_secs(60), lease.acquired()).await.unwrap();
+            let writer = Writer::new(api.client(), ownership, calls());
+            let _ = writer.create(Failpoint::CreatePod, &pod()).await;
+            for _ in 0..10 {
+                writer.create(Failpoint::CreatePod, &pod()).await.unwrap();
+            }
+            api.faults(|_| Fault::None);
+            sleep(REMEMBERED + LONGEST).await;
+            assert_eq!(api.get(LEASE).unwrap()["spec"]["leaseDurationSeconds"], 15);
+            assert!(writer.ownership().valid_for(timeouts::API_CALL));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_lease_a_new_process_waits_for_what_the_previous_one_may_have_sent() {
+        let ownership = Ownership::without_lease().after_unknown_process();
+        sleep(timeouts::SLOW_WRITE).await;
+        assert!(ownership.has_slow_writes());
+        sleep(Duration::from_secs(1)).await;
+        assert!(!ownership.has_slow_writes());
+    }
+}
