@@ -15,8 +15,9 @@ use crate::{
     condition::{Condition, punctuate},
     ids::MemberName,
     reason::Reason,
+    running::may_have_quorum,
     situation::ClusterSituation,
-    topics::membership::adoption,
+    topics::{membership::adoption, recovery::way_out},
 };
 
 /// How serious a finding is.
@@ -129,6 +130,20 @@ pub fn diagnose(
         all.sort_by_key(|f| f.severity == Severity::Hint);
     }
     all
+}
+
+/// The remedy of a reason, for the state that this cluster is in. It has the placeholders of [`Reason::remedy`].
+pub fn remedy(s: &ClusterSituation, reason: Reason) -> Option<String> {
+    let lacks_quorum = s.is_formed() && s.serving() == 0 && !may_have_quorum(s);
+    match reason {
+        Reason::QuorumLost | Reason::ClusterUnreachable => way_out::advice(s),
+        Reason::VolumeMissing if lacks_quorum => Some("Take the steps of QuorumLost".to_owned()),
+        Reason::VolumeReplaced | Reason::DataDirectoryEmpty | Reason::DataDamaged if lacks_quorum => {
+            Some("Keep PVC data-<member>, and take the steps of QuorumLost".to_owned())
+        }
+        _ => None,
+    }
+    .or_else(|| reason.remedy())
 }
 
 const NO_QUORUM: [Reason; 5] = [

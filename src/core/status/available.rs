@@ -17,7 +17,7 @@ use crate::{
     login::Login,
     reason::Reason,
     situation::MemberFacts,
-    topics::auth::client_service,
+    topics::{auth::client_service, recovery::way_out},
 };
 
 /// How long enough voters for a quorum may run without serving before that is reported. That is time for at least two more
@@ -160,10 +160,11 @@ fn minority_without_leader(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 fn quorum_lost(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let message = || {
-        format!(
-            "etcd has no quorum and accepts no writes. The operator removes no member. Bring the missing members back. If they are gone for good, recover from one member with `kubectl etcd recover {}` or the annotation etcd-operator.cozystack.io/recover-from. That loses the writes that only the others had",
+        let advice = way_out::advice(case.s).unwrap_or_else(|| format!(
+            "Bring the missing members back. If they are gone for good, recover from one member with `kubectl etcd recover {}` or the annotation etcd-operator.cozystack.io/recover-from. That loses the writes that only the others had",
             case.s.cluster.name
-        )
+        ));
+        format!("etcd has no quorum and accepts no writes. The operator removes no member. {advice}")
     };
     let answers = case.s.voters().any(|m| m.probe.status().is_some());
     answers.then(|| (Reason::QuorumLost, message()))

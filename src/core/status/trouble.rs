@@ -18,7 +18,7 @@ use crate::{
     topics::{
         maintenance::{corruption, nospace},
         membership::{adoption, pause},
-        recovery::from_snapshot,
+        recovery::{from_snapshot, way_out},
         resources::dry_run,
     },
     view::{PodFailure, Presence},
@@ -145,11 +145,11 @@ fn next_step(s: &ClusterSituation, m: &MemberFacts) -> Cow<'static, str> {
         }
         "The member is replaced".into()
     } else {
-        format!(
-            "There is no quorum, so no member is replaced. Bring back the missing members. If they are gone for good, recover from one member with `kubectl etcd recover {}` or the annotation etcd-operator.cozystack.io/recover-from, which loses the writes that only the other members had. If no member has data, restore a snapshot with restoreInPlace or bootstrap.restore, which loses all writes since that backup",
+        let advice = way_out::advice(s).unwrap_or_else(|| format!(
+            "Bring back the missing members. If they are gone for good, recover from one member with `kubectl etcd recover {}` or the annotation etcd-operator.cozystack.io/recover-from, which loses the writes that only the other members had. If no member has data, restore a snapshot with restoreInPlace or bootstrap.restore, which loses all writes since that backup",
             s.cluster.name
-        )
-        .into()
+        ));
+        format!("There is no quorum, so no member is replaced. {advice}").into()
     }
 }
 

@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 
 use etcd_operator_api::Reason;
 pub use etcd_operator_core::diagnosis::Severity;
-use etcd_operator_core::{diagnosis, time::Time};
+use etcd_operator_core::{diagnosis, situation::ClusterSituation, time::Time};
 use etcd_operator_kubernetes::convert::{diagnosis::reported, time::from_api};
 use kube::ResourceExt as _;
 use serde::{Serialize, Serializer};
@@ -61,7 +61,7 @@ pub fn findings(observed: &Observation, environment: &Environment) -> Vec<Findin
         Finding {
             severity: found.severity,
             what: format!("{about}{} ({})", found.reason.summary(), found.reason),
-            advice: remedy(&found, &report, observed, environment),
+            advice: remedy(&s, &found, &report, observed, environment),
             reason: found.reason,
             why: found.message,
             members,
@@ -154,6 +154,7 @@ pub(crate) fn findings_for(
 }
 
 fn remedy(
+    s: &ClusterSituation,
     found: &diagnosis::Finding,
     report: &ClusterReport,
     observed: &Observation,
@@ -182,7 +183,7 @@ fn remedy(
         Some(name) => Some(text.replace(hole, name)),
         None => (!text.contains(hole)).then_some(text),
     };
-    let filled = |reason: Reason| names.iter().try_fold(reason.remedy()?, fill);
+    let filled = |reason: Reason| names.iter().try_fold(diagnosis::remedy(s, reason)?, fill);
     match found.reason {
         // The store is not at fault.
         Reason::BackupFailing if diagnosis::names_backup_reason(&found.message, Reason::ObjectRefused) => {

@@ -197,7 +197,7 @@ fn a_volume_lost_during_the_pause_is_told_and_nothing_starts_over_it() {
     s.members[0].pvc = Presence::Absent;
     let r = report(&s);
     assert_eq!((r.degraded.status, r.degraded.reason), (ConditionStatus::True, Reason::VolumeMissing));
-    assert!(r.degraded.message.contains("restore a snapshot"), "{}", r.degraded.message);
+    assert!(r.degraded.message.contains("restore a backup"), "{}", r.degraded.message);
     let mut woken = situation(parked(1));
     woken.facts.member.dormant = false;
     woken.facts.pvc = Presence::Absent;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Wait},
     condition::ConditionStatus,
+    diagnosis,
     etcd::{MemberStatus, Probe},
     former::{AdoptionBlocker, FormerMember},
     login::Login,
@@ -279,15 +280,9 @@ fn a_survivor_that_was_left_behind_before_has_no_pod_until_the_others_are_fenced
 #[test]
 fn nobody_goes_on_with_data_that_is_lost_or_was_never_whole() {
     type Change = fn(&mut MemberFacts);
-    let change: [(&str, Change); 6] = [
+    let change: [(&str, Change); 5] = [
         ("is lost", |m| m.pvc = Presence::Absent),
         ("is lost", |m| m.pvc = Presence::Present(PvcView { uid: "another".into(), ..pvc(0) })),
-        ("is lost", |m| {
-            let message = "can't read the WAL: crc mismatch".into();
-            let trouble = Some(PodFailure::CrashLooping(message));
-            m.probe = silent();
-            m.pod = Presence::Present(PodView { trouble, ready: false, ..pod(0) });
-        }),
         ("memory", |m| m.member.memory = true),
         ("scaled to zero", |m| m.member.dormant = true),
         ("is not a voter", |m| {
@@ -300,6 +295,25 @@ fn nobody_goes_on_with_data_that_is_lost_or_was_never_whole() {
         change(&mut s.members[0]);
         let why = refusal(&s);
         assert!(why.contains(message), "{why}");
+    }
+}
+
+#[test]
+fn the_last_copy_can_be_recovered_with_force_although_etcd_cannot_read_its_wal() {
+    for message in ["can't read the WAL: crc mismatch", "cannot fetch cluster info from peer urls"] {
+        let trouble = Some(PodFailure::CrashLooping(message.into()));
+        let pod = Presence::Present(PodView { trouble, ready: false, ..pod(0) });
+        let mut s = asked("m0");
+        (s.members[0].probe, s.members[0].pod) = (silent(), pod);
+        assert!(refusal(&s).contains("only if its database file is whole"));
+        s.cluster.recover_from = Some("m0 force".into());
+        assert_eq!(recorded(&s), Some(Phase::Fencing));
+
+        let mut alone = s.clone();
+        alone.members.truncate(1);
+        assert_eq!(recorded(&alone), Some(Phase::Fencing));
+        s.members[1] = has(1, 2, 4_000);
+        assert!(refusal(&s).contains("is lost. Name another voter"));
     }
 }
 
@@ -803,6 +817,22 @@ fn a_recovery_that_allows_the_old_revision_goes_on_without_the_agent_and_then_sa
     assert_eq!(why(&s).as_deref(), Some("registry not allowed"));
 }
 
+#[test]
+fn the_agent_gets_another_attempt_after_etcd_has_exited_without_it() {
+    let mut s = requested(LENIENT);
+    (s.members[1], s.members[2], s.members[0].probe) = (fenced(1), fenced(2), silent());
+    s.cluster.recorded.recovery.as_mut().unwrap().revision_not_raised = Some("no image".into());
+    let revision_not_raised = Some(NotRaised::Skipped("no agent".into()));
+    s.members[0].pod = Presence::Present(PodView { revision_not_raised, ended: true, ..recovery_pod(0) });
+    let said = report(&s);
+    assert_eq!(said.record.recovery.unwrap().revision_not_raised, None, "so the next Pod has the agent");
+    assert!(
+        said.progressing.message.contains("Only the agent repairs a WAL"),
+        "{}",
+        said.progressing.message
+    );
+}
+
 // That member stays until the cluster has grown, and a restart before then needs an eviction.
 #[test]
 fn a_member_that_was_left_behind_before_it_joined_does_not_keep_the_pdb_high() {
@@ -811,4 +841,30 @@ fn a_member_that_was_left_behind_before_it_joined_does_not_keep_the_pdb_high() {
     s.list = ObservedList::Known { at: NOW, list: list([0, 3, 4, 5].map(listed).into()) };
     s.pdb = PdbState::Present { min_available: 5, right: true };
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::PutPdb { min_available: 3, blocks: false }));
+}
+
+#[test]
+fn no_condition_or_remedy_waits_for_members_whose_data_is_gone() {
+    let said = |s: &ClusterSituation| {
+        let (report, remedy) = (report(s), |reason| diagnosis::remedy(s, reason).unwrap());
+        assert_eq!(remedy(Reason::VolumeMissing), "Take the steps of QuorumLost");
+        let advice = remedy(Reason::QuorumLost);
+        assert!(report.degraded.message.contains(&advice), "{}", report.degraded.message);
+        assert!(!format!("{report:?}").contains("Bring"), "{report:?}");
+        advice
+    };
+    let mut s = asked("");
+    s.cluster.recover_from = None;
+    assert!(said(&s).contains("Recover from one member"));
+    s.members[0].pvc = Presence::Present(PvcView { deleting: true, ..pvc(0) });
+    assert!(diagnosis::remedy(&s, Reason::QuorumLost).unwrap().contains("snapshot save m0.db --pod m0"));
+    let trouble = Some(PodFailure::CrashLooping("wal: crc mismatch".into()));
+    let crashing = Presence::Present(PodView { trouble, ready: false, ..pod(0) });
+    s.members[0] = MemberFacts { probe: silent(), pod: crashing, ..voter(0) };
+    assert!(said(&s).contains("--from m0 --force"));
+    s.members[0] = lost(0);
+    assert!(said(&s).contains("No voter has data, so restore"));
+
+    (s.members[0], s.members[1]) = (has(0, 2, 5_000), dead(1));
+    assert!(diagnosis::remedy(&s, Reason::QuorumLost).unwrap().starts_with("Bring back"), "m1 may return");
 }

@@ -74,7 +74,7 @@ fn the_first_member_has_no_special_place() {
     assert_eq!(replaces(&s), None, "it is the whole cluster");
     let r = report(&s);
     assert_eq!((r.degraded.status, r.degraded.reason), (ConditionStatus::True, Reason::DataDamaged));
-    assert!(r.degraded.message.contains("restore a snapshot"), "{}", r.degraded.message);
+    assert!(r.degraded.message.contains("restore a backup"), "{}", r.degraded.message);
 }
 
 #[test]

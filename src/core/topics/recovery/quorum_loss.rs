@@ -48,7 +48,9 @@ pub const SAFE_3_6: EtcdVersion = EtcdVersion::new(3, 6, 6);
 pub const LONGEST_REQUEST: usize = 200;
 
 /// How long the other members may take to stop before the request counts as blocked.
-const TERMINATION: Duration = Duration::from_secs(20);
+fn termination(s: &ClusterSituation) -> Duration {
+    2 * timeouts::write(s.slow_writes)
+}
 
 /// Word in a request that allows a recovery although another member may have more data.
 const FORCE: &str = "force";
@@ -149,6 +151,8 @@ fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
         None => m.refused.clone().filter(|_| counts(r.begun)),
         Some(pod) if !pod.ours || pod.deleting || !pod.is_recovery => None,
         Some(pod) => match &pod.revision_not_raised {
+            // Only the agent can repair a WAL, so the next Pod has the agent again.
+            Some(NotRaised::Skipped(_)) if pod.ended && !pod.has_rewritten => return None,
             Some(NotRaised::Skipped(why)) => pod.has_rewritten.then(|| why.clone()),
             Some(NotRaised::Blocked(why)) => (pod.ended || counts(pod.created)).then(|| why.clone()),
             None if pod.has_rewritten => return None,
@@ -230,7 +234,7 @@ pub(crate) fn request(s: &ClusterSituation) -> Option<Request> {
         return None;
     }
     let progress = || match begun {
-        Some(r) if s.now.since(r.begun) >= TERMINATION => Progress::Blocked(message(s, r)),
+        Some(r) if s.now.since(r.begun) >= termination(s) => Progress::Blocked(message(s, r)),
         None if matches!(admit(s, request), RecoveryCheck::NotYet) => {
             Progress::Blocked("the operator cannot tell whether the members have a quorum".to_owned())
         }
@@ -362,7 +366,8 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
     };
     // Count listed members, not known voters: a promotion may have been the last thing that the quorum committed. An adopted
     // volume may know of members that nothing else records.
-    let alone = s.members.iter().filter(|m| s.is_listed(m)).count() < 2 && !m.member.adopted;
+    let alone =
+        s.members.iter().filter(|m| s.is_listed(m)).count() < 2 && !m.member.adopted && !is_unreadable(m);
     let only_member = || format!("{name} is the only member, so recovery cannot help. Check its Pod's logs");
     if let Some(why) = unfit(s, m).or_else(|| alone.then(only_member)) {
         return refuse(format!("recover-from: {why}"));
@@ -442,7 +447,10 @@ fn unfit(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     if !votes(m) && (learner || s.members.iter().any(|other| votes(other) && !is_lost(other))) {
         return Some(format!("{name} is not a voter, so it may lack acknowledged writes. Name a voter"));
     }
-    if is_lost(m) {
+    // The database may be whole although etcd cannot read the WAL. A voter that runs has all of its data.
+    let is_last_copy = !is_volume_doomed(&m.pvc, &m.member.recorded)
+        && !s.members.iter().any(|other| votes(other) && !is_lost(other) && !other.is_down());
+    if is_lost(m) && !is_last_copy {
         return Some(format!("the data of {name} is lost. Name another voter"));
     }
     let safe = m.member.blueprint.version.is_some_and(|version| match version.minor {
@@ -456,9 +464,13 @@ fn unfit(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     })
 }
 
-fn is_lost(m: &MemberFacts) -> bool {
-    let damaged = matches!(fatal_exit(m), Some(Reason::DataDirectoryEmpty | Reason::DataDamaged));
-    damaged || is_volume_doomed(&m.pvc, &m.member.recorded)
+pub(super) fn is_lost(m: &MemberFacts) -> bool {
+    is_unreadable(m) || is_volume_doomed(&m.pvc, &m.member.recorded)
+}
+
+/// Whether etcd exits because it finds no WAL, or cannot read its data.
+pub(super) fn is_unreadable(m: &MemberFacts) -> bool {
+    matches!(fatal_exit(m), Some(Reason::DataDirectoryEmpty | Reason::DataDamaged))
 }
 
 /// A member with a Ready Pod, which proves a quorum even if the operator cannot reach it: the readiness probe is a
@@ -486,6 +498,11 @@ fn better(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     if !s.is_voter(m) {
         return Some(format!(
             "{name} is recorded as a learner, and etcd cannot recover from a learner. Continue only if {name} became a voter just before quorum was lost"
+        ));
+    }
+    if is_unreadable(m) {
+        return Some(format!(
+            "etcd cannot read the data of {name}, so a recovery works only if its database file is whole"
         ));
     }
     let peers = s.members.iter().filter(|other| other.member.name != *name);
@@ -579,6 +596,11 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
 
 /// A sentence about a Pod of the survivor that fails, or does not become Ready.
 fn trouble(name: &MemberName, pod: &PodView) -> Option<String> {
+    if pod.ended && matches!(pod.revision_not_raised, Some(NotRaised::Skipped(_))) {
+        return Some(format!(
+            ". etcd has exited in Pod {name}, which has no agent. Only the agent repairs a WAL that is damaged or behind the database. Make sure that the Pod can run the operator's image (--operator-image)"
+        ));
+    }
     match &pod.trouble {
         Some(trouble) => Some(format!(". Pod {name}: {}", trouble.message())),
         // An alarm lasts through the recovery, and with CORRUPT no member is Ready.
