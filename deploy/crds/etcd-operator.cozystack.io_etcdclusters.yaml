@@ -1940,7 +1940,7 @@ spec:
                     - message: tls.client.operatorClientSecretRef cannot be combined with selfSigned, which is mutual by itself
                       rule: "!has(self.selfSigned) || !has(self.operatorClientSecretRef)"
                   peer:
-                    description: TLS on the peer port. Always mTLS. Absent means selfSigned if the cluster was created with tls.client, and else plaintext.
+                    description: TLS on the peer port. Always mTLS. Absent means selfSigned if the cluster was created with tls.client or got it later, and else plaintext.
                     properties:
                       certManager:
                         description: Let cert-manager issue the certificate.

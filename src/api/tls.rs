@@ -15,7 +15,7 @@ pub struct EtcdClusterTls {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<ClientTls>,
 
-    /// TLS on the peer port. Always mTLS. Absent means selfSigned if the cluster was created with tls.client, and else plaintext.
+    /// TLS on the peer port. Always mTLS. Absent means selfSigned if the cluster was created with tls.client or got it later, and else plaintext.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<PeerTls>,
 }

@@ -2,11 +2,12 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::{EtcdMemberTls, labels};
 
-/// The JSON in the annotation [`labels::MEMBER`]. It has what the data on the volume depends on. The rest of a member comes from
-/// the spec of the EtcdCluster that adopts it. This is a stored format: add optional fields only.
+/// The JSON in the annotation [`labels::MEMBER`]. It has what the data on the volume depends on, and the settings to
+/// roll back to. The rest of a member comes from the spec of the EtcdCluster that adopts it. This is a stored format: add optional fields only.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeRecord {
@@ -47,6 +48,9 @@ pub struct VolumeRecord {
     /// See [`labels::PEER_HOST`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_host: Option<String>,
+    /// The Pod settings of the last good revision, as fields of an EtcdCluster's spec. No admission policy has judged them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_settings: Option<Map<String, Value>>,
 }
 
 impl VolumeRecord {

@@ -164,6 +164,8 @@ pub enum ClusterAction {
         name: MemberName,
         /// The member to use as a template, if only etcd's member list knows the adopted one.
         like: Option<MemberName>,
+        /// Whether the member is dormant at first, so that it gets the target before its first Pod.
+        dormant: bool,
     },
     /// Take the Pod of a former member out of the client Service.
     RemoveVoterLabel {

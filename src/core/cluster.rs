@@ -19,7 +19,7 @@ use crate::{
         resources::{owned_objects, pdb},
         rollout::{budget, downgrade, log_padding, plan, rollback, trial, upgrade, volume_replacement},
         rollout_limit, spread,
-        tls::{cert_manager, revocation, rotation, self_signed, transition},
+        tls::{cert_manager, resume, revocation, rotation, self_signed, transition},
     },
 };
 
@@ -74,6 +74,7 @@ const FORMED: &[Check] = &[
     // A dormant member gets the new spec before it resumes.
     plan::urgent,
     pause::hold,
+    resume::wait,
     pause::resume,
     corrupt_alarm,
     replacement::replace_lost,
@@ -84,6 +85,7 @@ const FORMED: &[Check] = &[
     scale_down::remove_member,
     // Before any member is created or restarted with an older minor.
     downgrade::prepare,
+    transition::await_listed_url,
     scale_up::member_joins,
     scale_up::add_member,
     member_leaves,

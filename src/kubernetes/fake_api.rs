@@ -299,16 +299,18 @@ impl Inner {
         let (everywhere, plural) = (format!("{group}/namespaces/"), format!("/{plural}/"));
         let listed =
             |key: &str| key.starts_with(&prefix) || (key.starts_with(&everywhere) && key.contains(&plural));
-        let codes = [("%2F", "/"), ("%3D", "="), ("%2C", ","), ("%28", "("), ("%29", ")"), ("+", " ")];
+        let codes =
+            [("%2F", "/"), ("%3D", "="), ("%2C", ","), ("%28", "("), ("%29", ")"), ("%21", "!"), ("+", " ")];
         let query = codes.iter().fold(query.to_owned(), |query, (code, sign)| query.replace(code, sign));
         let selector = query.split('&').find_map(|part| part.strip_prefix("labelSelector="));
         let terms = selector.unwrap_or_default();
-        // `a=b`, then at most one `c notin (d,e)`.
+        // `a=b` or `!a`, then at most one `c notin (d,e)`.
         let (terms, excluded) = terms.split_once(" notin (").unwrap_or((terms, ""));
         let selected = |o: &&Value| {
             let labels = &o["metadata"]["labels"];
             terms.split(',').all(|term| match term.split_once('=') {
                 Some((key, value)) => labels[key] == value,
+                None if term.starts_with('!') => labels[term.trim_start_matches('!')].is_null(),
                 None => !excluded.split_terminator([',', ')']).any(|value| labels[term] == value),
             })
         };

@@ -161,7 +161,7 @@ fn a_new_cluster_with_client_tls_has_peer_tls_and_keeps_it_without_its_status_or
 }
 
 #[test]
-fn a_cluster_with_plain_peers_keeps_them_without_the_field_its_status_or_its_object() {
+fn a_cluster_with_plain_peers_keeps_them_until_it_is_created_again() {
     let world = created(&json!({"tls": {"peer": {"plaintext": {}}}}));
     let (api, first) = (&world.api, pods(&world.api));
     assert_peers(api, false, false);
@@ -169,9 +169,33 @@ fn a_cluster_with_plain_peers_keeps_them_without_the_field_its_status_or_its_obj
     unseen(&world, async |api| set(api, json!({"tls": {"peer": null}})).await);
     unseen(&world, lose_status);
     assert_eq!(pods(api), first);
-    unseen(&world, async |api| delete_and_create(api, &json!({})).await);
     assert_peers(api, false, false);
     assert!(all(api, "Secret").iter().all(|secret| !name(secret).starts_with("db-peer")));
+    unseen(&world, async |api| delete_and_create(api, &json!({})).await);
+    assert_peers(api, true, true);
+}
+
+#[test]
+fn a_plain_cluster_gets_peer_tls_with_client_tls_and_waits_for_its_clients_only_if_it_has_kept_running() {
+    let plain = json!({"tls": null, "clients": null});
+    let secured = json!({"replicas": 3, "tls": {"client": {"selfSigned": {}}}});
+    let is_closed = |api: &Api| {
+        assert_peers(api, true, true);
+        assert_eq!(with_flag(api, "--client-cert-auth"), 3);
+        with_flag(api, "--listen-client-urls=http:") == 0
+    };
+    let running = created(&plain);
+    running.after(async |api| set(api, secured.clone()).await);
+    assert!(!is_closed(&running.api) && says(&running.api, "AwaitingClients"));
+
+    let paused = created(&plain);
+    paused.after(async |api| set(api, json!({"replicas": 0})).await);
+    ready(&paused, async |api| set(api, secured.clone()).await);
+    assert!(is_closed(&paused.api));
+
+    let deleted = created(&plain);
+    unseen(&deleted, async |api| delete_and_create(api, &secured).await);
+    assert!(is_closed(&deleted.api));
 }
 
 #[test]
@@ -304,6 +328,18 @@ fn a_revocation_outlasts_a_manifest_that_returns_without_tls() {
     world.start_operator();
     world.after(async |_| tokio::time::sleep(std::time::Duration::from_secs(60)).await);
     assert_eq!(with_flag(api, "--client-crl-file="), 3);
+    assert!(is_revoked(api, &had));
+}
+
+#[test]
+fn a_revocation_outlasts_a_manifest_that_returns_with_another_ca() {
+    let world = created(&json!({}));
+    let (api, had) = (&world.api, serial(&world.api, APP));
+    let own = json!({"selfSigned": null, "serverSecretRef": {"name": "a"}, "operatorClientSecretRef": {"name": "b"}});
+    unseen(&world, async |api| {
+        delete_and_create(api, &json!({"tls": {"client": own}, "clients": null})).await
+    });
+    assert_eq!(with_flag(api, "--client-crl-file="), 3, "members still trust the former CA");
     assert!(is_revoked(api, &had));
 }
 

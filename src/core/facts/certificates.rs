@@ -363,8 +363,8 @@ pub struct MemberTls {
     pub also_plain: bool,
     /// The stage of the peer port, if it has a Secret and is not at [`Stage::Tls`].
     pub peer_stage: Option<Stage>,
-    /// How the member verifies peers, if the cluster got peer TLS by default. Members and their volumes record this, so it
-    /// outlasts the status and the EtcdCluster.
+    /// How the member verifies peers, if the cluster gets peer TLS by default. Members and their volumes record this, so it
+    /// outlasts the status and the EtcdCluster. It is set from the moment the default is chosen, while peers are still plain.
     pub default_peer: Option<PeerCheck>,
 }
 
@@ -394,6 +394,11 @@ impl MemberTls {
         Port::ALL.map(|port| self.stage(port))
     }
 
+    /// [`Self::default_peer`], once the member has peer certificates.
+    pub fn peer_check(&self) -> Option<PeerCheck> {
+        self.default_peer.filter(|_| self.peer.is_some())
+    }
+
     /// Whether a port is in a transition to or from TLS.
     pub fn is_transitioning(&self) -> bool {
         self.also_plain || self.peer_stage.is_some()
@@ -405,7 +410,6 @@ impl MemberTls {
         match port {
             Port::Client => (self.client, self.also_plain) = (secret, stage == Stage::Both),
             Port::Peer => {
-                self.default_peer = self.default_peer.filter(|_| secret.is_some());
                 self.peer_stage = (secret.is_some() && stage != Stage::Tls).then_some(stage);
                 (self.peer, self.peer_auto) = (secret, stage == Stage::Auto);
             }

@@ -54,18 +54,18 @@ pub enum AdoptionBlocker {
     /// The member has no EtcdMember, no volume record, and a name that the operator does not generate. Its address is
     /// unknown.
     NoRecord,
-    /// The spec has `bootstrap.restore`, and the member is not known to have been restored from that source.
+    /// Its PVC lacks the labels by which the operator watches it. Only the name says that the PVC may be a member's.
+    NoLabels,
+    /// The spec has `bootstrap.restore` for certain data, and the member is not known to have been restored from that source.
     RestoreSource,
     /// The spec has `storage.medium: Memory`, and the member has a PVC.
     Medium,
-    /// The member required client certificates, and the spec has client TLS without them.
-    MutualTls,
 }
 
 impl AdoptionBlocker {
     /// Whether it is about the spec of a new cluster. It does not apply once the cluster has formed.
     pub fn is_of_spec(&self) -> bool {
-        matches!(self, Self::RestoreSource | Self::Medium | Self::MutualTls)
+        matches!(self, Self::RestoreSource | Self::Medium)
     }
 }
 

@@ -117,6 +117,12 @@ impl MemberFacts {
         matches!(self.trouble(), Some(PodFailure::Unschedulable(why)) if why.kept_out)
     }
 
+    /// Whether it is dormant, and its Pod is gone, terminating, or left to the garbage collector by a former member.
+    pub(crate) fn is_stopped(&self) -> bool {
+        let ends = self.pod.present().is_some_and(|pod| pod.deleting || !pod.ours);
+        self.member.dormant && (self.pod == Presence::Absent || ends)
+    }
+
     /// Whether its restart is permitted, and its previous Pod is still there.
     pub(crate) fn awaits_restart(&self) -> bool {
         self.pod.present().zip(self.member.permit.as_ref()).is_some_and(|(pod, permit)| !pod.fulfils(permit))

@@ -53,6 +53,7 @@ pub(super) fn record(
             refused_recovery,
             restore_request: restore_in_place::request_at_adoption(s, id),
             mtls,
+            auth_pending: enabling::is_pending(s),
             ..ClusterRecord::default()
         };
     }
@@ -95,7 +96,8 @@ pub(super) fn record(
         record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
     }
     if let Some(resolved) = resolved {
-        let good = rollback::record(s, &resolved.target.blueprint, record.drift);
+        let target = &resolved.target.blueprint;
+        let good = rollback::record(s, target, record.drift).or_else(|| adoption::last_good(s, target));
         record.last_good = good.filter(|good| restored.is_none() || good.rollback.is_some());
     }
     if record.cluster_id.is_none() {
@@ -137,6 +139,7 @@ fn is_edit(s: &ClusterSituation, old: &Target, new: &Target) -> bool {
         if new.blueprint.quota == budget::highest(s) { new.blueprint.quota } else { old.blueprint.quota };
     !Blueprint { quota, ..old.blueprint.clone() }.equals_without_tls(&new.blueprint)
         || (*had != MemberTls::default() && drift::certificates_differ(s, had, has))
+        || transition::closes_at_once(s, has)
 }
 
 /// The cluster ID from the seed's probe. It counts only if the seed's volume is recorded, the seed owns the probed Pod, and

@@ -29,6 +29,7 @@ use sim::{
     nodes::NODES,
     outages::OUTAGES,
     planted,
+    recreations::RECREATIONS,
     restores::RESTORES,
     rotations::ROTATIONS,
     run::{self, Family, GENERAL},
@@ -187,6 +188,22 @@ fn a_cluster_goes_on_from_its_volumes_in_whichever_order_objects_come_back() {
         ["AdoptMember", "RemoveVoterLabel", "ClaimPvc", "LeavePvcBehind"].map(|what| ("effect", what));
     let others = [("adoption", "in time"), ("adoption", "too late"), ("crash in a write", "AdoptMember")];
     family.passes(&[&disasters[..], &effects, &others].concat());
+}
+
+#[test]
+fn a_stopped_cluster_starts_with_the_protection_of_its_new_manifest_and_rolls_a_bad_setting_back() {
+    let family = Family { first: RECREATIONS.start, one_in: 10, enough: 500, percent_converging: 90 };
+    let expected = [
+        "scaled to zero",
+        "deleted",
+        "during a rollout",
+        "during a rollback",
+        "during a TLS pass",
+        "claims without labels",
+        "a port is closed",
+        "a bad setting is rolled back",
+    ];
+    family.passes(&expected.map(|what| ("recreation", what)));
 }
 
 #[test]

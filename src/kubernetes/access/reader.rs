@@ -6,7 +6,10 @@ use std::{fmt::Debug, future::Future, sync::Arc, time::SystemTime};
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_core::ids::Uid;
-use k8s_openapi::{NamespaceResourceScope, api::core::v1::Pod, jiff::fmt::rfc2822};
+use k8s_openapi::{
+    NamespaceResourceScope, api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::ObjectMeta,
+    jiff::fmt::rfc2822,
+};
 use kube::{
     Api, Client, Resource, ResourceExt,
     api::{GetParams, ListParams},
@@ -87,7 +90,7 @@ impl Reader {
         cached: &[Arc<EtcdMember>],
     ) -> Result<Vec<EtcdMember>, ApiFailure> {
         let api: Api<Decoded<EtcdMember>> = Api::namespaced(self.client.clone(), namespace);
-        let mut found = self.pages(&api, cluster).await?;
+        let mut found = self.of_cluster(&api, cluster).await?;
         for name in cached.iter().map(|member| member.name_any()) {
             if !found.iter().any(|member| member.name_any() == name) {
                 found.extend(self.call(by_name::find(&api, &name)).await?);
@@ -109,7 +112,19 @@ impl Reader {
 
     /// The objects of a kind that have the label of this cluster.
     pub(crate) async fn list<K: Stored>(&self, namespace: &str, cluster: &str) -> Result<Vec<K>, ApiFailure> {
-        let found = self.pages(&Api::namespaced(self.client.clone(), namespace), cluster).await?;
+        let found = self.of_cluster(&Api::namespaced(self.client.clone(), namespace), cluster).await?;
+        found.into_iter().map(readable).collect()
+    }
+
+    /// The objects of a kind that have the label of no cluster, and for which `keep` holds. The API server leaves out the objects of
+    /// all clusters, so their number does not matter.
+    pub(crate) async fn list_unlabelled<K: Stored>(
+        &self,
+        namespace: &str,
+        keep: impl Fn(&ObjectMeta) -> bool,
+    ) -> Result<Vec<K>, ApiFailure> {
+        let api = Api::namespaced(self.client.clone(), namespace);
+        let found = self.pages(&api, &format!("!{}", labels::CLUSTER), keep).await?;
         found.into_iter().map(readable).collect()
     }
 
@@ -127,7 +142,7 @@ impl Reader {
         self.call(by_name::find(&Api::namespaced(self.client.clone(), namespace), name)).await
     }
 
-    async fn pages<K: Stored>(
+    async fn of_cluster<K: Stored>(
         &self,
         api: &Api<Decoded<K>>,
         cluster: &str,
@@ -136,11 +151,20 @@ impl Reader {
         if !labels::is_value(cluster) {
             return Ok(Vec::new());
         }
-        let selector = labels::as_text(&labels::cluster_selector(cluster));
-        let mut params = ListParams::default().labels(&selector).limit(PAGE);
+        self.pages(api, &labels::as_text(&labels::cluster_selector(cluster)), |_| true).await
+    }
+
+    async fn pages<K: Stored>(
+        &self,
+        api: &Api<Decoded<K>>,
+        selector: &str,
+        keep: impl Fn(&ObjectMeta) -> bool,
+    ) -> Result<Vec<Decoded<K>>, ApiFailure> {
+        let mut params = ListParams::default().labels(selector).limit(PAGE);
         let (mut found, mut size) = (Vec::new(), 0);
         loop {
-            let page = self.call(api.list(&params)).await?;
+            let mut page = self.call(api.list(&params)).await?;
+            page.items.retain(|item| keep(item.meta()));
             for item in &page.items {
                 size += item.0.as_ref().map_or_else(|bad| decoded_size(&bad.metadata), decoded_size);
             }

@@ -10,21 +10,26 @@ use etcd_operator_core::{
 };
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::{Kubernetes, build_failure};
+use super::{Kubernetes, build_failure, subscribe::is_unformed, uncached::ExpectedOwner};
 use crate::{
     access::writer::Created,
     cache::{CacheEntry, Stored},
     client::{error::ApiFailure, owner_refs::controller_uid},
     convert::adoption::{self, Leftovers},
     ports::{ClusterKey, KubeWrites as _},
-    resources::metadata::changed,
+    resources::{metadata::changed, owners},
 };
 
 /// Objects of one kind, with their names.
 type ByName = Vec<(String, CacheEntry)>;
+
+fn entry<K: Stored>(object: K) -> (String, CacheEntry) {
+    (object.name_any(), CacheEntry::decoded(Arc::new(object)))
+}
 
 /// The EtcdMembers, Pods and PVCs that carry a cluster's name, whatever their owner.
 pub(super) struct LabelledObjects {
@@ -68,10 +73,17 @@ impl Kubernetes {
     /// neither.
     pub(super) fn labelled(&self, key: &ClusterKey) -> LabelledObjects {
         let (stores, namespace) = (&self.0.stores, &key.namespace);
+        let mut pvcs =
+            self.polled::<PersistentVolumeClaim>(namespace, &names::pvc(&format!("{}-", key.name)));
+        pvcs.retain(|(_, pvc)| {
+            pvc.open::<PersistentVolumeClaim>()
+                .is_some_and(|pvc| adoption::may_hold_data(&pvc.metadata, &key.name))
+        });
+        pvcs.extend(stores.entries_of_cluster::<PersistentVolumeClaim>(namespace, &key.name));
         LabelledObjects {
             members: stores.of_cluster(namespace, &key.name),
             pods: stores.entries_of_cluster::<Pod>(namespace, &key.name),
-            pvcs: stores.entries_of_cluster::<PersistentVolumeClaim>(namespace, &key.name),
+            pvcs,
         }
     }
 
@@ -81,16 +93,33 @@ impl Kubernetes {
         key: &ClusterKey,
         cluster: &EtcdCluster,
     ) -> Result<LabelledObjects, ApiFailure> {
-        let pvcs = self.listed::<PersistentVolumeClaim>(key).await?;
+        let mut pvcs = self.listed::<PersistentVolumeClaim>(key).await?;
+        if is_unformed(cluster) && self.0.stores.members_of(&key.namespace, &key.uid).is_empty() {
+            self.find_unlabelled(key, &mut pvcs).await?;
+        }
         let memory = cluster.spec.storage.medium == StorageMedium::Memory;
         let pods = if memory { Some(self.listed::<Pod>(key).await?) } else { None };
         let stored = self.labelled(key);
         Ok(LabelledObjects { pvcs, pods: pods.unwrap_or(stored.pods), members: stored.members })
     }
 
+    /// Adds the PVCs that may hold the cluster's data and lack its label. No watch reports a PVC without the operator's labels, so
+    /// each is polled until the cluster has formed.
+    async fn find_unlabelled(&self, key: &ClusterKey, pvcs: &mut ByName) -> Result<(), ApiFailure> {
+        let counts = |meta: &ObjectMeta| adoption::may_hold_data(meta, &key.name);
+        let found = self.0.reader.list_unlabelled::<PersistentVolumeClaim>(&key.namespace, counts).await?;
+        pvcs.extend(found.into_iter().map(entry));
+        for pvc in pvcs.iter().filter_map(|(_, pvc)| pvc.open::<PersistentVolumeClaim>()) {
+            if counts(&pvc.metadata) && !owners::is_labelled(&pvc.metadata, &key.name) {
+                self.track(ExpectedOwner::NewCluster(key.name.clone()), Arc::unwrap_or_clone(pvc));
+            }
+        }
+        Ok(())
+    }
+
     async fn listed<K: Stored>(&self, key: &ClusterKey) -> Result<ByName, ApiFailure> {
         let all = self.0.reader.list::<K>(&key.namespace, &key.name).await?;
-        Ok(all.into_iter().map(|object| (object.name_any(), CacheEntry::decoded(Arc::new(object)))).collect())
+        Ok(all.into_iter().map(entry).collect())
     }
 
     /// Makes the cluster the owner of an EtcdMember, or creates the EtcdMember.
@@ -99,6 +128,7 @@ impl Kubernetes {
         key: &ClusterKey,
         name: &MemberName,
         like: Option<&MemberName>,
+        dormant: bool,
     ) -> ActionResult {
         let (stores, namespace) = (&self.0.stores, &key.namespace);
         let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
@@ -114,13 +144,19 @@ impl Kubernetes {
             Some(member) => {
                 let wanted = adoption::owned(&left, member, &cluster);
                 let Some(change) = changed(&member.metadata, &wanted) else { return Ok(Outcome::Outdated) };
-                self.patch_member(member, json!({ "metadata": change })).await?;
+                let mut change = json!({ "metadata": change });
+                if dormant {
+                    json_patch::merge(&mut change, &json!({"spec": {"dormant": true}}));
+                }
+                self.patch_member(member, change).await?;
             }
             None if sibling.is_none() && (like.is_some() || (left.pod.is_none() && left.pvc.is_none())) => {
                 return Ok(Outcome::Outdated);
             }
             None => {
-                let member = adoption::member(&left, sibling.as_deref(), &cluster).map_err(build_failure)?;
+                let mut member = adoption::member(&left, sibling.as_deref(), &cluster, &self.0.settings)
+                    .map_err(build_failure)?;
+                member.spec.dormant |= dormant;
                 if self.0.writer.create(Failpoint::CreateMember, &member).await? == Created::Exists {
                     return Ok(Outcome::Outdated);
                 }

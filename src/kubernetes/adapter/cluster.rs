@@ -72,7 +72,9 @@ impl KubeWrites for Kubernetes {
                     };
                     this.create_member(&key, &cluster, &action, &member_name).await
                 }
-                ClusterAction::Adopt { name, like } => this.adopt(&key, &name, like.as_ref()).await,
+                ClusterAction::Adopt { name, like, dormant } => {
+                    this.adopt(&key, &name, like.as_ref(), dormant).await
+                }
                 ClusterAction::RemoveVoterLabel { name } => this.remove_voter_label(&key, &name).await,
                 ClusterAction::StageMember => this.stage_member(&key).await,
                 ClusterAction::DeleteMember { name, uid, why, .. } => {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshotSchedule, StorageMedium, names};
 use etcd_operator_core::{
     action::Basis,
-    certificates::{CertificateKind, Issuer, Port},
+    certificates::{CertificateKind, Issuer, Port, TlsView},
     diagnosis::failing_backups,
     endpoint::endpoint,
     ids::{MemberName, Uid},
@@ -15,6 +15,7 @@ use etcd_operator_core::{
     observed::{Endpoint, ObservedCluster},
     reason::Reason,
     spec::SpecWarning,
+    stage::Stage,
     time::Time,
     view::{ClusterView, Owned, PdbState, Presence, ServiceKind},
     window::MaintenanceWindow,
@@ -279,9 +280,10 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
             let is_withheld = withholds_password(cluster, &members);
             let root = root_password::view(cluster, get).map(|root| RootView { is_withheld, ..root });
             let users = users::view(cluster, get);
-            let is_default =
-                default_peer::applies(cluster, members.iter().map(Arc::as_ref), !former.is_empty());
-            let mut tls = tls::view_of(cluster, &parts.tls, is_default);
+            let clients_use = tls::clients_use(cluster)
+                .or(adoption::predates_clients(cluster, &members).then_some(Stage::Tls));
+            let is_default = default_peer::applies(cluster, &members, &former, clients_use);
+            let mut tls = TlsView { clients_use, ..tls::view_of(cluster, &parts.tls, is_default) };
             tls.crl = crl::view(cluster, get).map(Box::new);
             tls::in_domain(&mut tls, cluster, settings);
             for (port, view) in [(Port::Client, &mut tls.client), (Port::Peer, &mut tls.peer)] {

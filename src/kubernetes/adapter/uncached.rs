@@ -3,7 +3,7 @@
 //! operator's.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -34,13 +34,15 @@ pub(super) enum Lookup {
 }
 
 /// The objects that are polled because the cache does not have them.
-pub(super) type UncachedObjects = Mutex<HashMap<Key, Lookup>>;
+pub(super) type UncachedObjects = Mutex<BTreeMap<Key, Lookup>>;
 
 /// The name of the cluster or member that needs the object.
 #[derive(Clone)]
 pub(super) enum ExpectedOwner {
     Cluster(String),
     Member(String),
+    /// A cluster that has not formed. The object may be in the cache, without the label that leads to this cluster.
+    NewCluster(String),
 }
 
 impl ExpectedOwner {
@@ -49,6 +51,11 @@ impl ExpectedOwner {
         let there = match self {
             ExpectedOwner::Cluster(owner) => stores.get::<EtcdCluster>(namespace, owner).is_some(),
             ExpectedOwner::Member(owner) => stores.get::<EtcdMember>(namespace, owner).is_some(),
+            ExpectedOwner::NewCluster(owner) => {
+                return stores.get::<EtcdCluster>(namespace, owner).is_some_and(|cluster| {
+                    cluster.status.as_ref().is_none_or(|status| status.cluster_id.is_none())
+                });
+            }
         };
         there && stores.entry::<K>(namespace, name).is_none()
     }
@@ -56,7 +63,7 @@ impl ExpectedOwner {
     /// The event that wakes the owner's cluster.
     fn watch_event(&self, stores: &Stores, (kind, namespace, name): &Key) -> WatchEvent {
         let cluster = match self {
-            ExpectedOwner::Cluster(owner) => Some(owner.clone()),
+            ExpectedOwner::Cluster(owner) | ExpectedOwner::NewCluster(owner) => Some(owner.clone()),
             ExpectedOwner::Member(owner) => {
                 stores.get::<EtcdMember>(namespace, owner).map(|member| member.spec.cluster_name.clone())
             }
@@ -79,6 +86,21 @@ impl Kubernetes {
                 Lookup::Pending | Lookup::Missing => None,
             }
         })
+    }
+
+    /// The polled objects whose names begin with `prefix`. Empty in the steady state.
+    pub(super) fn polled<K: Stored>(&self, namespace: &str, prefix: &str) -> Vec<(String, CacheEntry)> {
+        let names: Vec<String> = lock(&self.0.uncached)
+            .range((K::KIND, namespace.to_owned(), prefix.to_owned())..)
+            .take_while(|((kind, of, name), _)| {
+                *kind == K::KIND && of == namespace && name.starts_with(prefix)
+            })
+            .map(|((.., name), _)| name.clone())
+            .collect();
+        names
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), self.entry::<K>(namespace, &name)?)))
+            .collect()
     }
 
     /// Records a live object that has a needed name and is not in the cache. It is polled until it appears in the cache or

@@ -20,9 +20,9 @@ use serde_json::json;
 use crate::resources::revision;
 use crate::{
     cache::CacheEntry,
-    client::owner_refs::is_controlled_by,
-    convert::{generation, time::from_api, volume_record},
-    resources::{self, BuildError, owners, spec_diff},
+    client::owner_refs::{controller_uid, is_controlled_by},
+    convert::{generation, recorded_settings, time::from_api, volume_record},
+    resources::{self, BuildError, PodSettings, owners, spec_diff},
 };
 
 /// The objects of one former member.
@@ -35,15 +35,24 @@ pub(crate) struct Leftovers {
 }
 
 impl Leftovers {
-    /// The Pod and the PVC. Objects that only share a member's name and the cluster's label are foreign.
-    fn open(&self) -> (Option<Arc<Pod>>, Option<Arc<PersistentVolumeClaim>>) {
-        let is_of = |meta: &ObjectMeta| {
-            let component = meta.labels.as_ref().and_then(|all| all.get(labels::COMPONENT));
-            self.member.is_some() || component == Some(&self.name)
-        };
-        let pod = self.pod.as_ref().and_then(CacheEntry::open::<Pod>).filter(|pod| is_of(&pod.metadata));
+    /// Whether the object has the label of this member, or needs none.
+    fn is_of(&self, meta: &ObjectMeta) -> bool {
+        let component = meta.labels.as_ref().and_then(|all| all.get(labels::COMPONENT));
+        self.member.is_some() || component == Some(&self.name)
+    }
+
+    /// Whether the PVC has all labels that an adoption needs.
+    fn is_labelled(&self, pvc: &ObjectMeta, cluster: &EtcdCluster) -> bool {
+        self.is_of(pvc) && owners::is_labelled(pvc, &cluster.name_any())
+    }
+
+    /// The Pod and the PVC. Objects that only share a member's name and the cluster's label are foreign, unless they may hold data.
+    fn open(&self, cluster: &EtcdCluster) -> (Option<Arc<Pod>>, Option<Arc<PersistentVolumeClaim>>) {
+        let pod = self.pod.as_ref().and_then(CacheEntry::open::<Pod>).filter(|pod| self.is_of(&pod.metadata));
         let pvc = self.pvc.as_ref().and_then(CacheEntry::open::<PersistentVolumeClaim>);
-        (pod, pvc.filter(|pvc| is_of(&pvc.metadata)))
+        let counts =
+            |meta: &ObjectMeta| self.is_labelled(meta, cluster) || may_hold_data(meta, &cluster.name_any());
+        (pod, pvc.filter(|pvc| counts(&pvc.metadata)))
     }
 
     fn is_in_memory(&self, pod: Option<&Pod>) -> bool {
@@ -58,9 +67,25 @@ impl Leftovers {
     }
 }
 
+/// Whether a PVC may hold the data of this cluster, whichever labels it lacks: it has the name of a member's PVC, and nothing says
+/// that it is another's.
+pub(crate) fn may_hold_data(pvc: &ObjectMeta, cluster: &str) -> bool {
+    let member = pvc.name.as_deref().and_then(names::member_of_pvc);
+    let Some(suffix) = member.and_then(|member| member.strip_prefix(cluster)?.strip_prefix('-')) else {
+        return false;
+    };
+    let label = |key: &str| pvc.labels.as_ref().and_then(|all| all.get(key));
+    // Migrated members have the ordinals of a StatefulSet. The PVCs of a StatefulSet that exists have its labels.
+    let is_migrated = suffix.parse::<u8>().is_ok()
+        && (pvc.labels.iter().flatten().next().is_none() || VolumeRecord::of(pvc).is_some());
+    let is_free = controller_uid(pvc).is_none() && label(labels::CLUSTER).is_none_or(|name| name == cluster);
+    let is_wanted = pvc.deletion_timestamp.is_none() && !owners::is_left_behind(pvc);
+    (names::member(cluster, suffix).is_ok() || is_migrated) && is_free && is_wanted
+}
+
 /// Core's view of the leftovers. None if they do not concern this cluster.
 pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMember> {
-    let ((pod, pvc), member) = (left.open(), left.member.as_deref());
+    let ((pod, pvc), member) = (left.open(cluster), left.member.as_deref());
     // The operator has removed its finalizer, and only another one holds the EtcdMember.
     let released = |member: &EtcdMember| {
         member.metadata.deletion_timestamp.is_some()
@@ -83,11 +108,13 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
     let owner =
         member.filter(|_| of_member == Ownership::Orphan).and_then(|member| member.metadata.uid.as_deref());
     let record = pvc.as_ref().and_then(|pvc| VolumeRecord::of(&pvc.metadata));
-    let source = volume_record::restore_source(cluster);
     let suffix = left.name.strip_prefix(&format!("{}-", cluster.name_any()));
     let obstacle = match &record {
         _ if pvc.as_ref().is_some_and(|pvc| owners::is_left_behind(&pvc.metadata)) => {
             Some(AdoptionBlocker::LeftBehind)
+        }
+        _ if pvc.as_ref().is_some_and(|pvc| !left.is_labelled(&pvc.metadata, cluster)) => {
+            Some(AdoptionBlocker::NoLabels)
         }
         Some(record) if cluster.namespace().as_ref() != Some(&record.namespace) => {
             Some(AdoptionBlocker::Namespace(record.namespace.chars().take(63).collect()))
@@ -97,15 +124,12 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
         {
             Some(AdoptionBlocker::NoRecord)
         }
-        _ if source.is_some()
-            && source.as_ref() != record.as_ref().and_then(|r| r.restore_source.as_ref()) =>
-        {
+        _ if volume_record::asks_for_other_data(cluster, record.as_ref()) => {
             Some(AdoptionBlocker::RestoreSource)
         }
         _ if pvc.is_some() && cluster.spec.storage.medium == StorageMedium::Memory => {
             Some(AdoptionBlocker::Medium)
         }
-        Some(record) if drops_mtls(record, cluster) => Some(AdoptionBlocker::MutualTls),
         _ => None,
     };
     let version = record.as_ref().map(|record| &record.version).or(member.map(|member| &member.spec.version));
@@ -129,18 +153,9 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
     })
 }
 
-/// Whether the members would be restarted without mTLS, although no user has confirmed that. Without `tls.client`, they keep
-/// their TLS settings until the annotation `turn-off-tls` is set.
-fn drops_mtls(record: &VolumeRecord, cluster: &EtcdCluster) -> bool {
-    let had = record.tls.as_ref().is_some_and(|tls| tls.client_mtls && !tls.client_also_plain);
-    let tls = cluster.spec.tls.as_ref();
-    let lacks = tls.is_some_and(|tls| tls.client.is_some() && tls.operator_secret("").is_none());
-    had && lacks && !cluster.annotations().contains_key(labels::ACKNOWLEDGE_MTLS_OFF)
-}
-
 /// The metadata that makes an existing EtcdMember belong to the cluster.
 pub(crate) fn owned(left: &Leftovers, member: &EtcdMember, cluster: &EtcdCluster) -> ObjectMeta {
-    let (pod, pvc) = left.open();
+    let (pod, pvc) = left.open(cluster);
     let data = match member.spec.storage.medium {
         StorageMedium::Memory => pod.map(|pod| pod.metadata.clone()),
         StorageMedium::Volume => pvc.map(|pvc| pvc.metadata.clone()),
@@ -169,6 +184,7 @@ pub(crate) fn owned(left: &Leftovers, member: &EtcdMember, cluster: &EtcdCluster
 }
 
 /// The EtcdMember for a member that has none. What its data depends on comes from the record of its PVC, or from the member `like`.
+/// Until the cluster has a target, so do its Pod settings: the spec then reaches the member as an edit.
 ///
 /// # Errors
 /// If the cluster was not read from the API server.
@@ -176,13 +192,15 @@ pub(crate) fn member(
     left: &Leftovers,
     like: Option<&EtcdMember>,
     cluster: &EtcdCluster,
+    settings: &PodSettings,
 ) -> Result<EtcdMember, BuildError> {
-    let (pod, pvc) = left.open();
+    let (pod, pvc) = left.open(cluster);
     let mut target = revision::unless_paused(cluster, &ObservedClusterSpec::from(&cluster.spec)).into_owned();
     let (status, observed) = (cluster.status.as_ref(), revision::of(cluster));
     let observed = observed.as_deref();
     target.tls = observed.and_then(|observed| observed.tls.clone());
-    if let Some(observed) = observed.filter(|_| status.is_some_and(|status| status.cluster_id.is_some())) {
+    let followed = observed.filter(|_| status.is_some_and(|status| status.cluster_id.is_some()));
+    if let Some(observed) = followed {
         target.options.clone_from(&observed.options);
     }
     let memory = like.map_or_else(
@@ -207,6 +225,9 @@ pub(crate) fn member(
         ));
     } else if let Some(record) = pvc.and_then(|pvc| VolumeRecord::of(&pvc.metadata)) {
         (target.version, target.tls) = (record.version, record.tls);
+        if let Some(recorded) = record.pod_settings.filter(|_| followed.is_none()) {
+            target = recorded_settings::within(&target, &recorded, settings).unwrap_or(target);
+        }
         if record.quota_backend_bytes.is_some() || target.options.is_some() {
             target.options.get_or_insert_default().quota_backend_bytes = record.quota_backend_bytes;
         }
@@ -225,6 +246,17 @@ pub(crate) fn member(
     member.spec.initial_cluster = PeerUrl(resources::peer_url(&member)).entries(&left.name);
     member.spec.dormant = cluster.spec.replicas == 0;
     Ok(member)
+}
+
+/// Whether the spec has had its TLS since before any member started under this EtcdCluster. No client was promised a plain port
+/// then, whatever the adopted volumes record.
+pub(crate) fn predates_clients(cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) -> bool {
+    let is_newer =
+        |member: &Arc<EtcdMember>| member.metadata.creation_timestamp >= cluster.metadata.creation_timestamp;
+    cluster.metadata.generation == Some(1)
+        && cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some())
+        && members.iter().any(|member| owners::is_adopted(member))
+        && members.iter().all(is_newer)
 }
 
 /// The value of [`labels::MEMBER_SPEC`] for a Pod of this member.

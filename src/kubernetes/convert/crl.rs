@@ -3,7 +3,7 @@
 //! etcd refuses every client while it cannot read or parse the file. So a Pod gets the flag only with a CRL that the operator
 //! has checked, and no Pod is told to refresh any other.
 
-use etcd_operator_api::{ClientCertificateStatus, ClientTlsMode, EtcdCluster, EtcdMember, labels, names};
+use etcd_operator_api::{ClientCertificateStatus, EtcdCluster, EtcdMember, labels, names};
 use etcd_operator_core::{
     certificates::{ClientCertificate, CrlView, Port, Signed, last_revocation},
     time::Time,
@@ -64,12 +64,12 @@ fn has_signed(cluster: &EtcdCluster) -> bool {
         || self_signed::signed(cluster, Port::Client).is_some()
 }
 
-/// The Secret's name, if the cluster needs it or may have retained it: adopted members keep mTLS that the spec lacks.
+/// The Secret's name, if the cluster needs it or may have retained it: adopted members still trust the CA of a former
+/// EtcdCluster, whatever the spec names now.
 pub(crate) fn secret_name(cluster: &EtcdCluster) -> Option<String> {
     let tls = cluster.status.as_ref().and_then(|status| status.observed.as_ref()?.tls.as_ref());
-    let keeps_mtls =
-        tls.is_some_and(|tls| tls.client_mtls) && cluster.spec.client_tls_mode() == ClientTlsMode::None;
-    (has_signed(cluster) || keeps_mtls).then(|| names::crl_secret(&cluster.name_any()))
+    (has_signed(cluster) || tls.is_some_and(|tls| tls.client_mtls))
+        .then(|| names::crl_secret(&cluster.name_any()))
 }
 
 /// The serial numbers that are revoked, each with its time in seconds since 1970.

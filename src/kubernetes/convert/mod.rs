@@ -14,6 +14,7 @@ pub(crate) mod jwt;
 pub mod observed;
 pub(crate) mod peer_sans;
 pub mod pod_status;
+mod recorded_settings;
 pub(crate) mod recovery;
 pub(crate) mod request;
 pub(crate) mod resource_quota;

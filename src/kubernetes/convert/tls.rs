@@ -190,12 +190,17 @@ pub(crate) fn view_of(cluster: &EtcdCluster, checked: &Checked, peer_is_default:
     view.peer_auto = auto && view.peer.is_none();
     view.distrusted = fingerprints(cluster, labels::DISTRUST_CA);
     view.forced = fingerprints(cluster, labels::FORCE_CERTIFICATE);
-    view.clients_use = match cluster.annotations().get(labels::CLIENTS_USE).map(String::as_str) {
-        Some("tls") => Some(Stage::Tls),
-        Some("plain") => Some(Stage::Plain),
-        _ => None,
-    };
+    view.clients_use = clients_use(cluster);
     view
+}
+
+/// What the annotation `clients-use` says.
+pub(crate) fn clients_use(cluster: &EtcdCluster) -> Option<Stage> {
+    match cluster.annotations().get(labels::CLIENTS_USE)?.as_str() {
+        "tls" => Some(Stage::Tls),
+        "plain" => Some(Stage::Plain),
+        _ => None,
+    }
 }
 
 /// Adds what depends on the cluster domain.

@@ -8,16 +8,38 @@ use serde_json::json;
 
 use crate::{
     convert::{
-        recovery, restore_in_place,
+        recorded_settings, recovery, restore_in_place,
         time::{from_api, to_api},
     },
     resources::{self, owners},
 };
 
 /// The snapshot that the cluster begins with, as its volumes record it.
-pub(crate) fn restore_source(cluster: &EtcdCluster) -> Option<String> {
+fn restore_source(cluster: &EtcdCluster) -> Option<String> {
     let restore = cluster.spec.bootstrap.as_ref()?.restore.as_ref()?;
     Some(resources::digest(&json!(restore.source).to_string()))
+}
+
+/// Whether `bootstrap.restore` asks for other data than the volume with this record has. The newest data of a cluster is on
+/// its volumes, wherever its backups are.
+pub(crate) fn asks_for_other_data(cluster: &EtcdCluster, record: Option<&VolumeRecord>) -> bool {
+    let Some(restore) = cluster.spec.bootstrap.as_ref().and_then(|it| it.restore.as_ref()) else {
+        return false;
+    };
+    let is_this_cluster = |named: &String| {
+        let name = cluster.name_any();
+        *named == name
+            || *named == format!("{}/{name}", cluster.namespace().unwrap_or_default())
+            || record.is_some_and(|record| {
+                named.parse().is_ok_and(|id: ClusterId| id.to_string() == record.cluster_id)
+            })
+    };
+    let is_newest = restore
+        .source
+        .target
+        .as_ref()
+        .is_some_and(|it| it.latest && it.cluster.as_ref().is_none_or(is_this_cluster));
+    !is_newest && restore_source(cluster) != record.and_then(|record| record.restore_source.clone())
 }
 
 fn is_staged(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
@@ -67,6 +89,7 @@ fn record(member: &EtcdMember, cluster: &EtcdCluster) -> Option<VolumeRecord> {
         data_dir: resources::data_dir_subpath(member).map(str::to_owned),
         headless_service: annotation(labels::HEADLESS_SERVICE_NAME),
         peer_host: annotation(labels::PEER_HOST),
+        pod_settings: Some(recorded_settings::last_good(member, cluster)),
     })
 }
 

@@ -3,9 +3,9 @@
 //! etcd exits on a flag that it does not know. Every flag is therefore checked against [`KNOWN`] for the version of *that
 //! member*, which differs from the cluster's during an upgrade.
 
-use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, PeerCheck, labels, names};
+use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, labels, names};
 use etcd_operator_core::{
-    certificates::Port,
+    certificates::{PeerCheck, Port},
     disk::{DEFAULT_QUOTA, PodBudget},
     stage::Stage,
     version::EtcdVersion,
@@ -13,7 +13,7 @@ use etcd_operator_core::{
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use super::{address, literal};
+use super::{address, literal, spec_diff::mounts};
 
 /// Where the data volume is mounted.
 pub const DATA_DIR: &str = "/var/lib/etcd";
@@ -258,7 +258,7 @@ fn options(line: &mut CommandLine<'_>, member: &EtcdMember) -> Result<(), FlagEr
 /// Whether the member verifies peers by name, and asks DNS nothing about their addresses.
 pub(super) fn verifies_by_name(member: &EtcdMember) -> bool {
     member.spec.options.as_ref().is_some_and(|options| options.verify_peers_by_name == Some(true))
-        || member.spec.tls.as_ref().is_some_and(|tls| tls.default_peer == Some(PeerCheck::ByName))
+        || mounts(member.spec.tls.as_ref()).peer_check() == Some(PeerCheck::ByName)
 }
 
 fn tls(line: &mut CommandLine<'_>, member: &EtcdMember) -> Result<(), FlagError> {

@@ -37,7 +37,8 @@ pub(crate) fn is_orphan(meta: &ObjectMeta, cluster_uid: Option<&str>) -> bool {
     controller_uid(meta).is_none() && !references(meta).iter().any(foreign)
 }
 
-fn is_labelled(meta: &ObjectMeta, cluster: &str) -> bool {
+/// Whether the object has the labels by which the operator watches the objects of this cluster.
+pub(crate) fn is_labelled(meta: &ObjectMeta, cluster: &str) -> bool {
     label(meta, labels::MANAGED_BY) == Some(labels::MANAGED_BY_VALUE)
         && label(meta, labels::CLUSTER) == Some(cluster)
 }

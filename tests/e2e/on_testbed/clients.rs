@@ -10,7 +10,7 @@ use serde_json::{from_value, json};
 use crate::auth;
 use crate::support::converged::{message, wait_condition_within};
 use crate::support::history::History;
-use crate::support::{LIMIT, Scene, VERSION, spec};
+use crate::support::{LIMIT, Scene, VERSION, spec, tls};
 
 const SECRET: &str = "db-client-orders";
 
@@ -93,6 +93,58 @@ async fn peers_have_tls_unasked_and_a_removed_client_is_refused_before_any_membe
     wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
     expect(&other, 3).await;
     assert_eq!((served_by(&removed).await, pods.objects()), (0, 6), "each member has restarted once");
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn clients_that_were_removed_or_that_the_new_manifest_omits_stay_out_of_adopted_volumes() {
+    let ca = &tls::on().old;
+    tls::suspend(true);
+    let scene = Scene::new("clients-again").await;
+    let mut cluster = spec::cluster_with("db", 1, |spec| {
+        (spec.tls, spec.auth) = (from_value(json!({"client": {"selfSigned": {}}})).unwrap(), None);
+        spec.clients =
+            from_value(json!([{"name": "orders"}, {"name": "omitted"}, {"name": "removed"}])).unwrap();
+    });
+    let ready =
+        async || wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+    scene.create(&cluster).await;
+    ready().await;
+    let mut secrets = Vec::new();
+    for name in ["orders", "omitted", "removed"] {
+        secrets.push(scene.api::<Secret>().get(&format!("db-client-{name}")).await.unwrap());
+    }
+    scene.edit("db", json!({"spec": {"clients": [{"name": "orders"}, {"name": "omitted"}]}})).await;
+    ready().await;
+
+    // The second manifest has another CA, beside which members trust the former one for a while.
+    tls::issue(&scene, "db", ca).await;
+    cluster.spec.clients.truncate(1);
+    let mut with_own_secrets = cluster.clone();
+    with_own_secrets.spec.tls = from_value(json!({"client": tls::own_secrets("db")["client"]})).unwrap();
+    for manifest in [cluster, with_own_secrets] {
+        scene.api::<EtcdCluster>().delete("db", &DeleteParams::foreground()).await.unwrap();
+        let gone = async || match (
+            scene.api::<EtcdCluster>().get_opt("db").await.unwrap(),
+            scene.pods().await.len(),
+        ) {
+            (None, 0) => Ok(()),
+            (_, pods) => Err(format!("{pods} Pods")),
+        };
+        eventually("the cluster is gone", LIMIT, gone).await.unwrap();
+        let pods = History::<Pod>::start(scene.api()).await;
+        scene.create_alone(&manifest).await;
+        ready().await;
+        let has_crl = |pod: &Pod| json!(pod.spec).to_string().contains("--client-crl-file");
+        assert!(pods.all().iter().all(|seen| has_crl(&seen.object)), "a Pod has started without the CRL");
+        let address = scene.pods().await.remove(0).status.unwrap().pod_ip.unwrap();
+        let words = ["put", "k", "v", "--insecure-skip-tls-verify", "--command-timeout=3s"];
+        let mut served = Vec::new();
+        for secret in &secrets {
+            served.push(etcdctl(&scene, secret, &address, &words).await.is_ok());
+        }
+        assert_eq!(served, [true, false, false]);
+    }
     scene.finish().await;
 }
 

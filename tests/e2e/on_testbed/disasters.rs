@@ -11,9 +11,12 @@ use kube::{Api, Resource as _, ResourceExt as _};
 use serde_json::json;
 
 use crate::auth::{wish, with_root};
-use crate::support::converged::{behind, check, converged, wait_condition};
+use crate::support::converged::{
+    behind, check, converged, rolled_back, wait_condition, wait_condition_within,
+};
 use crate::support::history::History;
 use crate::support::identity::{Identity, identities};
+use crate::support::shell::sh;
 use crate::support::velero::{self, Backup};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, VERSION, etcd, spec, tls};
@@ -195,6 +198,95 @@ async fn a_cluster_that_is_deleted_and_applied_again_has_its_data() {
     }
     site.survives("deleted while paused", async {}).await;
     assert_eq!(ids(identities(&site.scene).await), before);
+    site.finish().await;
+}
+
+impl Site {
+    /// Deletes the EtcdCluster, and changes its manifest.
+    async fn delete_and_change(&mut self, spec: serde_json::Value) {
+        self.delete(&DeleteParams::default()).await;
+        let mut manifest = json!(self.manifest);
+        manifest["spec"].as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+        self.manifest = serde_json::from_value(manifest).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn plain_volumes_are_served_with_the_mtls_and_the_login_of_the_new_manifest_from_the_first_pod() {
+    tls::suspend(true);
+    let mut site = Site::new("closed", false, None).await;
+    let old = Vec::from_iter(site.scene.pods().await.iter().map(|pod| pod.uid()));
+    let pods = History::<Pod>::start(site.scene.api()).await;
+    wish(&site.scene, PASSWORD).await;
+    site.delete_and_change(json!({"tls": {"client": {"selfSigned": {}}}, "auth": with_root()})).await;
+    let services = History::<Service>::start(site.scene.api()).await;
+    site.apply().await;
+    let ready = [conditions::READY, "True", "QuorumHealthy", ""];
+    wait_condition_within(&site.scene, "db", ready, 2 * LIMIT).await;
+
+    let args = |pod: &Pod| json!(pod)["spec"]["containers"][0]["args"].to_string();
+    for seen in pods.all().iter().filter(|seen| !old.contains(&seen.object.uid())) {
+        let args = args(&seen.object);
+        assert!(args.contains("--client-cert-auth=true") && !args.contains("client-urls=http:"), "{args}");
+    }
+    for pod in site.scene.pods().await {
+        assert!(args(&pod).contains("--listen-peer-urls=https:"), "{}", args(&pod));
+    }
+    let uid = site.scene.get("db").await.uid();
+    let is_new = |service: &Service| {
+        service.name_any() == "db-client"
+            && service.owner_references().iter().any(|it| Some(&it.uid) == uid.as_ref())
+    };
+    let selector = |service: &Service| service.spec.clone().unwrap().selector;
+    let open = site.scene.api::<Service>().get("db-client").await.unwrap();
+    assert_ne!(
+        selector(&services.first(is_new).unwrap().object),
+        selector(&open),
+        "it was open before the login"
+    );
+    tls::signed(&site.scene, "db").await;
+    tls::suspend(false);
+    site.has_all_keys_and_takes_another().await;
+    site.finish().await;
+}
+
+#[tokio::test]
+async fn a_bad_setting_in_the_new_manifest_is_rolled_back_to_what_the_volumes_record() {
+    let mut site = Site::new("typo", false, None).await;
+    let typos = json!({"resources": {"requests": {"cpu": "500"}}, "nodeSelector": {"pool": "typo"}});
+    site.delete_and_change(typos).await;
+    site.apply().await;
+    rolled_back(&site.scene, "", 3).await;
+    site.has_all_keys_and_takes_another().await;
+
+    // The volumes still record the last good settings.
+    site.delete_and_change(json!({})).await;
+    site.apply().await;
+    rolled_back(&site.scene, "", 3).await;
+    site.has_all_keys_and_takes_another().await;
+    site.finish().await;
+}
+
+#[tokio::test]
+async fn claims_that_are_made_by_hand_stop_the_cluster_until_the_command_in_its_status_has_labelled_them() {
+    let mut site = Site::new("bare", true, None).await;
+    let newest = json!({"pvc": {"claimName": "backups"}, "target": {"latest": true, "allowEmpty": true}});
+    site.manifest.spec.bootstrap = serde_json::from_value(json!({"restore": {"source": newest}})).unwrap();
+    site.manifest.spec.tls.as_mut().unwrap().peer = None;
+    let scene = &site.scene;
+    let mut backup = Backup::take_and_lose(scene).await;
+    for claim in backup.0.iter_mut().filter(|object| object["kind"] == "PersistentVolumeClaim") {
+        claim["metadata"] = json!({"name": claim["metadata"]["name"], "annotations": {}});
+    }
+    backup.restore(scene, &["PersistentVolumeClaim", "Secret"], false).await;
+    site.apply().await;
+    let message =
+        wait_condition(scene, "db", [conditions::AVAILABLE, "False", "FormerCluster", "lack their labels"])
+            .await;
+    site.has([0, 0, 3]).await;
+    let command = message.split('`').nth(1).unwrap();
+    let command = command.replace("kubectl", &format!("kubectl -n {}", scene.namespace.name()));
+    site.survives("claims without labels", async { drop(sh(scene, &command).await) }).await;
     site.finish().await;
 }
 

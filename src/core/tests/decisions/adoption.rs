@@ -50,8 +50,12 @@ fn adopted(n: u64) -> MemberFacts {
     m
 }
 
+fn adopts_as(n: u64, dormant: bool) -> ClusterDecision {
+    ClusterDecision::Act(ClusterAction::Adopt { name: format!("m{n}").into(), like: None, dormant })
+}
+
 fn adopts(n: u64) -> ClusterDecision {
-    ClusterDecision::Act(ClusterAction::Adopt { name: format!("m{n}").into(), like: None })
+    adopts_as(n, true)
 }
 
 /// The message with which everything stops.
@@ -76,7 +80,7 @@ fn no_seed_is_created_while_anything_of_a_former_member_exists_whoever_owns_it()
     {
         let s = beside(vec![former(0, left)]);
         if left[2] == Orphan && left[0] != Taken {
-            assert_eq!(decide(&s), adopts(0), "{left:?}");
+            assert_eq!(decide(&s), adopts_as(0, left[1] != Orphan), "{left:?}");
         } else {
             assert!(stopped(&s).contains("m0"), "{left:?}");
         }
@@ -264,7 +268,7 @@ fn a_member_of_which_only_etcd_knows_gets_an_etcdmember_if_its_address_is_like_t
         }
         decide(&s)
     };
-    let adopt = ClusterAction::Adopt { name: "m2".into(), like: Some("m0".into()) };
+    let adopt = ClusterAction::Adopt { name: "m2".into(), like: Some("m0".into()), dormant: false };
     assert_eq!(with_third("m2.c.ns.svc"), ClusterDecision::Act(adopt));
     for stranger in ["m2.c.other.svc", "by-hand.c.ns.svc", "10.0.0.1"] {
         assert_eq!(with_third(stranger), ClusterDecision::ReadMembers, "{stranger}");
@@ -300,8 +304,9 @@ fn a_formed_cluster_adopts_its_own_and_hides_the_pods_of_another() {
     }
     (s.members, s.list) = (vec![], ObservedList::Unknown { since: Time(0) });
     for own in [volume(2), FormerMember { same_token: true, ..former(2, [Orphan, Absent, Absent]) }] {
+        let adopt = adopts_as(2, own.pvc == Orphan);
         s.former = vec![own];
-        assert_eq!((decide(&s), report(&s).available.status), (adopts(2), ConditionStatus::Unknown));
+        assert_eq!((decide(&s), report(&s).available.status), (adopt, ConditionStatus::Unknown));
     }
 }
 
@@ -320,4 +325,49 @@ fn a_pvc_that_a_person_has_put_back_under_a_members_name_is_not_deleted_with_it(
         (Presence::Present(PvcView { uid: "again".into(), ..pvc(5) }), false);
     let decision = member::decide(&MemberSituation { removed: true, ..situation(m) });
     assert_eq!(decision, MemberDecision::Act(MemberAction::LeavePvcBehind { pvc_uid: "again".into() }));
+}
+
+#[test]
+fn claims_without_labels_stop_the_cluster_with_the_command_that_labels_them() {
+    let bare = |n| FormerMember { obstacle: Some(AdoptionBlocker::NoLabels), cluster_id: None, ..volume(n) };
+    let message = stopped(&beside(vec![volume(0), bare(1), bare(2)]));
+    assert!(message.contains("for m in m1 m2; do kubectl label --overwrite pvc data-$m"), "{message}");
+    assert!(message.contains("left-behind=true") && !message.contains("destroys"), "{message}");
+}
+
+/// Three members that were adopted without Pods, and the status that has recorded their cluster ID.
+pub(crate) fn recreated() -> ClusterSituation {
+    let mut s = unformed((0..3).map(adopted).collect());
+    s.members.iter_mut().for_each(|m| m.member.dormant = true);
+    assert!(!matches!(decide(&s), ClusterDecision::Act(ClusterAction::WakeMember { .. })));
+    s.cluster.recorded = report(&s).record;
+    s
+}
+
+#[test]
+fn the_settings_that_most_volumes_record_are_the_last_good_revision() {
+    let mut s = recreated();
+    assert_eq!(report(&s).record.last_good, None, "the manifest is the same");
+    s.cluster.blueprint.pod = "500 cores".into();
+    s.members[2].member.blueprint.pod = "abandoned".into();
+    s.cluster.recorded = report(&s).record;
+    assert_eq!(s.cluster.recorded.last_good.as_ref().unwrap().blueprint.pod, blueprint().pod);
+    assert_eq!(report(&s).record.last_good, s.cluster.recorded.last_good, "no member has run yet");
+}
+
+#[test]
+fn no_recovery_is_advised_for_members_whose_pods_do_not_start() {
+    let mut s = recreated();
+    s.cluster.recorded = report(&s).record;
+    for (m, n) in s.members.iter_mut().zip(0..) {
+        let trouble = Some(PodFailure::ImagePull("no such image".into()));
+        (m.member.dormant, m.pod) =
+            (false, Presence::Present(PodView { trouble, started: false, running: false, ..idle_pod(n) }));
+    }
+    s.now = Time(s.now.0 + 3_600_000);
+    let told = report(&s);
+    assert!(told.available.message.contains("correct it"), "{:?}", told.available);
+    for condition in [told.available, told.degraded, told.progressing] {
+        assert!(!condition.message.contains("recover"), "{condition:?}");
+    }
 }

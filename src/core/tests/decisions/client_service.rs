@@ -161,3 +161,20 @@ fn the_service_has_an_endpoint_while_it_selects_one_ready_pod() {
     s.objects.insert(CLIENT, ObjectState::Absent);
     assert!(!report(&s).has_endpoint);
 }
+
+#[test]
+fn a_stopped_cluster_resumes_behind_a_closed_service_and_no_password_is_invented_for_its_data() {
+    let mut paused = running();
+    for m in &mut paused.members {
+        (m.member.dormant, m.pod, m.probe) = (true, Presence::Absent, newcomer(0).probe);
+    }
+    for s in [paused, crate::adoption::recreated()] {
+        let mut s = with_auth(s, ObjectState::UpToDate);
+        assert_eq!(does(&s), Some(ClusterAction::CloseService { exists: true }));
+        assert!(report(&s).record.auth_pending);
+        s.objects.insert(CLIENT, ObjectState::Closed);
+        let wanted = SpecPassword::Unusable("it does not exist".into());
+        s.cluster.root = Some(RootView { wanted, source: RootSource::Missing, ..RootView::default() });
+        assert!(!matches!(does(&s), Some(ClusterAction::GenerateRootSecret(_) | ClusterAction::OpenService)));
+    }
+}

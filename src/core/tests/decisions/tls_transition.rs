@@ -1,8 +1,8 @@
 //! Turning TLS on and off in a running cluster: the order of the passes, what each waits for, and the rollback.
 
 use etcd_operator_core::{
-    action::{ClusterAction, ClusterDecision, MemberDecision, Wait},
-    certificates::{Ca, Certificates, Port, PortView, Source},
+    action::{ClusterAction, ClusterDecision, MemberDecision, Part, Wait},
+    certificates::{Ca, Certificates, MemberTls, Port, PortView, Source},
     etcd::ListedMember,
     guard::Change,
     ids::PeerUrl,
@@ -11,6 +11,7 @@ use etcd_operator_core::{
     stage::Stage::{self, Auto, Both, ListensPlain, ListensTls, Plain, Tls, Unverified},
     time::Time,
     topics::rollout::log_padding::Padding,
+    view::{PdbState, Presence},
 };
 
 use crate::{fixtures::*, links, steps};
@@ -343,4 +344,125 @@ fn a_voter_has_its_schemes_put_right_and_is_not_updated_for_other_addresses() {
         s.list = ObservedList::Known { at: NOW, list: list(vec![listed(0), line]) };
         assert_eq!(etcd_operator_core::member::decide(&s), decision);
     }
+}
+
+fn stop(s: &mut ClusterSituation) {
+    s.list = unformed(vec![]).list;
+    for m in &mut s.members {
+        (m.member.dormant, m.pod, m.probe) = (true, Presence::Absent, newcomer(0).probe);
+    }
+}
+
+/// The TLS of all members when the first resumes. Otherwise what the cluster waits for.
+fn resumes_with(s: &mut ClusterSituation) -> Result<MemberTls, ClusterDecision> {
+    for _ in 0..20 {
+        match decide(s) {
+            ClusterDecision::Act(ClusterAction::UpdateMember { name, permit: None, .. }) => {
+                restart(s, name.as_str()[1..].parse().unwrap());
+            }
+            ClusterDecision::Act(ClusterAction::PutPdb { min_available, .. }) => {
+                s.pdb = PdbState::Present { min_available, right: true };
+            }
+            ClusterDecision::Act(ClusterAction::DeletePdb) => s.pdb = PdbState::Absent,
+            ClusterDecision::Act(ClusterAction::WakeMember { .. }) => {
+                let tls = &s.members[0].member.blueprint.tls;
+                assert!(s.members.iter().all(|m| m.member.blueprint.tls == *tls));
+                return Ok(tls.clone());
+            }
+            _ => drop(record(s, Port::Client)),
+        }
+    }
+    Err(decide(s))
+}
+
+fn ask_for_mtls(s: &mut ClusterSituation) {
+    Port::ALL.into_iter().for_each(|port| ask(s, port, true));
+    s.cluster.tls.mutual = true;
+}
+
+#[test]
+fn a_stopped_cluster_resumes_with_the_mtls_of_its_spec_whatever_its_clients_have_used() {
+    let paused = [Plain, Both, Tls].map(|stage| {
+        let mut s = edited(Port::Client, stage, true);
+        stop(&mut s);
+        s
+    });
+    for mut s in paused.into_iter().chain([crate::adoption::recreated()]) {
+        ask_for_mtls(&mut s);
+        s.cluster.tls.clients_use = Some(Plain);
+        let tls = resumes_with(&mut s).unwrap();
+        assert_eq!((tls.stages(), tls.mutual), ([Tls, ListensPlain], true));
+        s.members.iter_mut().for_each(|m| m.member.dormant = false);
+        assert_eq!(record(&mut s, Port::Client), Tls, "no pass leads back");
+    }
+}
+
+#[test]
+fn the_only_member_resumes_with_tls_on_its_peer_port_too() {
+    let mut s = cluster(1, vec![voter(0)]);
+    stop(&mut s);
+    ask_for_mtls(&mut s);
+    assert_eq!(resumes_with(&mut s).unwrap().stages(), [Tls, ListensTls]);
+
+    let running = cluster(1, vec![voter(0)]);
+    let member = &mut s.members[0];
+    (member.member.dormant, member.pod, member.probe) = (false, voter(0).pod, voter(0).probe);
+    (s.list, s.cluster.replicas) = (running.list, 3);
+    record(&mut s, Port::Peer);
+    s.pdb = PdbState::Present { min_available: 2, right: true };
+    assert_eq!(decide(&s), ClusterDecision::Wait(Wait::InProgress), "no learner could reach it");
+    relist(&mut s);
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
+}
+
+#[test]
+fn a_stopped_cluster_does_not_resume_without_the_certificates_that_would_protect_it() {
+    for port in Port::ALL {
+        let mut s = crate::adoption::recreated();
+        ask_for_mtls(&mut s);
+        let view = if port == Port::Client { &mut s.cluster.tls.client } else { &mut s.cluster.tls.peer };
+        view.as_mut().unwrap().source = Source::Unusable("Secret s does not exist".into());
+        assert_eq!(resumes_with(&mut s), Err(ClusterDecision::Wait(Wait::CertificatesUnusable)));
+        assert!(report(&s).degraded.message.contains("Secret s does not exist"));
+    }
+}
+
+#[test]
+fn a_stopped_member_gets_its_tls_although_the_rest_of_the_edit_waits_for_a_padded_log() {
+    let mut s = edited(Port::Client, Plain, true);
+    stop(&mut s);
+    record(&mut s, Port::Client);
+    s.cluster.recorded.target.as_mut().unwrap().blueprint.snapshot_count = Some(10);
+    s.padding = 1;
+    let decision = decide(&s);
+    assert!(
+        matches!(
+            decision,
+            ClusterDecision::Act(ClusterAction::UpdateMember { part: Part::Irreversible, .. })
+        ),
+        "{decision:?}"
+    );
+}
+
+#[test]
+fn adopted_members_keep_the_tls_that_the_manifest_lacks() {
+    let mut s = crate::adoption::recreated();
+    let had =
+        MemberTls { client: Some("a".into()), mutual: true, peer: Some("a".into()), ..MemberTls::default() };
+    s.members.iter_mut().for_each(|m| m.member.blueprint.tls = had.clone());
+    assert_eq!(resumes_with(&mut s.clone()), Ok(had.clone()));
+    ask(&mut s, Port::Client, true);
+    assert_eq!(resumes_with(&mut s.clone()), Ok(had), "the manifest lacks only mTLS");
+    s.cluster.mtls_acknowledgement = Some("today".into());
+    assert!(!resumes_with(&mut s).unwrap().mutual);
+}
+
+#[test]
+fn the_default_for_peers_is_recorded_before_their_certificates_exist_and_restarts_nothing_by_itself() {
+    let mut s = edited(Port::Client, Tls, true);
+    ask(&mut s, Port::Peer, true);
+    s.cluster.tls.peer_is_default = true;
+    s.cluster.tls.peer.as_mut().unwrap().source = Source::Unusable("it is not signed yet".into());
+    assert_eq!((record(&mut s, Port::Peer), due(&s)), (Plain, None));
+    assert!(s.cluster.recorded.target.unwrap().blueprint.tls.default_peer.is_some());
 }

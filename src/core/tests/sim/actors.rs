@@ -222,6 +222,7 @@ impl Operator {
                 cache.pods = Some(w.server.pods.clone());
             }
             Basis::Former => {
+                cache.has_unlabelled = true;
                 cache.pvcs = Some(w.server.pvcs.clone());
                 cache.pods = if w.server.memory { Some(w.server.pods.clone()) } else { cache.pods };
                 cache.cluster = Some(w.server.cluster.clone());
@@ -363,9 +364,9 @@ impl Operator {
                 Some(ApiCall::CreateMember { seed: false, waiting: true, trial, version })
             }
             ClusterAction::StageMember => self.cache.cluster.as_ref()?.as_ref()?.stage_member(),
-            ClusterAction::Adopt { name, .. } => {
+            ClusterAction::Adopt { name, dormant, .. } => {
                 let m = member_of(name.as_str())?;
-                Some(ApiCall::Adopt { m, rv: self.cache.member(m).map(|o| o.rv) })
+                Some(ApiCall::Adopt { m, rv: self.cache.member(m).map(|o| o.rv), dormant: *dormant })
             }
             ClusterAction::RemoveVoterLabel { name } => {
                 let m = member_of(name.as_str())?;

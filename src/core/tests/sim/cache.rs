@@ -29,6 +29,8 @@ pub(crate) struct Cache {
     pub(crate) former: Vec<FormerMember>,
     pub(crate) pods: Option<Kind<PodObj>>,
     pub(crate) pvcs: Option<Kind<PvcObj>>,
+    /// Whether this is a live read, which also finds the PVCs that no watch reports.
+    pub(crate) has_unlabelled: bool,
 }
 
 impl Cache {
@@ -175,16 +177,20 @@ impl Cache {
         }
     }
 
+    fn shows(&self, pvc: &PvcObj) -> bool {
+        pvc.view.ours && (self.has_unlabelled || !pvc.unlabelled)
+    }
+
     fn unowned(&self) -> BTreeSet<M> {
         let members = self.members.iter().flatten().map(|o| o.m);
-        let pvcs = self.pvcs.iter().flatten().filter(|v| v.view.ours).map(|v| v.m);
+        let pvcs = self.pvcs.iter().flatten().filter(|v| self.shows(v)).map(|v| v.m);
         let all = members.chain(self.pods.iter().flatten().map(|p| p.m)).chain(pvcs);
         all.filter(|m| self.member(*m).is_none_or(|o| !o.owned)).collect()
     }
 
     fn observed_former(&self, m: M) -> FormerMember {
         let (member, pod, pvc) = (self.member(m), self.pod(m), self.pvc(m));
-        let (pod, pvc) = (pod.present(), pvc.present().filter(|v| v.view.ours));
+        let (pod, pvc) = (pod.present(), pvc.present().filter(|v| self.shows(v)));
         let ownership = |deleting: bool, owner: Option<&Uid>| {
             let free = owner.is_none_or(|uid| member.is_some_and(|o| o.view.uid == *uid && o.view.stays()));
             if free && !deleting { Ownership::Orphan } else { Ownership::Taken }
@@ -196,7 +202,10 @@ impl Cache {
             voter_label: pod.is_some_and(|p| p.view.voter_label),
             cluster_id: pvc.and_then(|v| v.view.cluster_id),
             recovered: pvc.and_then(|v| v.view.recovered),
-            obstacle: pvc.filter(|v| v.view.left_behind).map(|_| AdoptionBlocker::LeftBehind),
+            obstacle: pvc.and_then(|v| {
+                let unlabelled = v.unlabelled.then_some(AdoptionBlocker::NoLabels);
+                v.view.left_behind.then_some(AdoptionBlocker::LeftBehind).or(unlabelled)
+            }),
             ..former_member(
                 name_of(m),
                 member.map_or(Ownership::Absent, |o| ownership(!o.view.stays(), None)),

@@ -58,6 +58,7 @@ pub(crate) enum ApiCall {
     Adopt {
         m: M,
         rv: Option<u64>,
+        dormant: bool,
     },
     RemoveVoterLabel {
         m: M,

@@ -63,6 +63,7 @@ impl World {
     fn lose_objects(&mut self) {
         let Some(cluster) = self.server.cluster.clone().filter(|c| !c.view.deleting) else { return };
         let before = self.main_instance();
+        self.record_revisions();
         let status = if self.chance.percent(30) { Status::Restored } else { Status::Lost };
         let mut saved = match self.chance.below(4) {
             0 => self.orphan(),
@@ -84,8 +85,19 @@ impl World {
         }
     }
 
+    /// What the PVCs record for the next EtcdCluster.
+    pub(crate) fn record_revisions(&mut self) {
+        let good = self.last_good().map(|good| good.pod.clone());
+        for member in self.server.members.clone() {
+            let mut had = member.view.blueprint.clone();
+            had.pod = good.clone().unwrap_or(had.pod);
+            had.version = member.view.recorded.version.or(had.version);
+            self.server.edit_pvc(member.m, |v| v.revision = Some(had));
+        }
+    }
+
     /// The watches go on, wherever they stand. All else belongs to one UID of the EtcdCluster.
-    fn new_supervisor(&mut self) {
+    pub(crate) fn new_supervisor(&mut self) {
         // It counts crashes from its first look, so they must go on for long enough.
         for m in self.server.pods.iter().filter(|p| p.ends > 0).map(|p| p.m).collect::<Vec<M>>() {
             self.server.edit_pod(m, |p| p.ends = 0);
@@ -109,7 +121,7 @@ impl World {
         vec![]
     }
 
-    fn delete_with_retain(&mut self) -> Vec<Saved> {
+    pub(crate) fn delete_with_retain(&mut self) -> Vec<Saved> {
         self.coverage.hit("disaster", "retained");
         self.log(|| "user: deletes the EtcdCluster, which retains its volumes".into());
         self.server.members.clear();

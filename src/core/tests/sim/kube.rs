@@ -87,6 +87,10 @@ pub(crate) struct PvcObj {
     pub(crate) by_cluster: bool,
     /// The member's TLS settings, as its record has them.
     pub(crate) tls: Option<MemberTls>,
+    /// The version and the last good Pod settings, as its record had them when the EtcdCluster was lost.
+    pub(crate) revision: Option<Blueprint>,
+    /// A user has created it again, without the operator's labels.
+    pub(crate) unlabelled: bool,
     /// No node has its volume any more, until the node comes back.
     pub(crate) node_gone: bool,
     /// See [`PodObj::metadata_drift`].
@@ -106,6 +110,8 @@ impl PvcObj {
             by_member,
             by_cluster,
             tls: None,
+            revision: None,
+            unlabelled: false,
             node_gone: false,
             metadata_drift: false,
             cursed: false,

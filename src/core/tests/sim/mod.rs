@@ -41,6 +41,7 @@ pub(crate) mod planted;
 pub(crate) mod properties;
 mod raft;
 mod recovering;
+pub(crate) mod recreations;
 mod regressions;
 pub(crate) mod restores;
 mod rollouts;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_core::{
-    certificates::{Ca, Port},
+    certificates::{Ca, Port, TlsView},
     etcd::{MemberList, quorum},
     guard::{Call, Change, MIN_PROBE_GAP},
     ids::{MemberId, Uid},
@@ -47,6 +47,8 @@ pub(crate) struct Ledger {
     pub(crate) trusts: BTreeMap<(Uid, Port), BTreeSet<Ca>>,
     /// How often the container of a Pod had been started again when an operator was last shown it Ready.
     pub(crate) shown_up: BTreeMap<Uid, u32>,
+    /// The TLS of the manifest with which a stopped cluster has started.
+    pub(crate) starts_with: Option<TlsView>,
     /// Clusters of one that a recovery has made.
     pub(crate) forced: BTreeSet<usize>,
     /// A person took the finalizers off or removed members by hand: some things are then not ours.
@@ -107,6 +109,7 @@ impl World {
             self.check_stop(*m);
         }
         self.check_pause_write(call);
+        self.check_protection(call);
         match call {
             ApiCall::DeletePvc { m, uid } => {
                 let there = self.server.pvc(*m).is_some_and(|v| v.view.uid == *uid);

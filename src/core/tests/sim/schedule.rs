@@ -15,6 +15,7 @@ use super::{
     nodes::{NODES, Pool},
     observer::{Event, Observer, Situation},
     outages::OUTAGES,
+    recreations::RECREATIONS,
     restores::{RESTORES, Restores},
     rotations::{ROTATIONS, Rotations},
     slow::SLOW,
@@ -63,6 +64,10 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         let steps = w.play_outages(only);
         let converged = w.has_converged().then_some(0);
         return outcome(w, steps, converged);
+    }
+    if RECREATIONS.contains(&seed) {
+        let converged = w.play_recreation(seed);
+        return outcome(w, vec![], converged);
     }
     let mut profile = Profile::draw(&mut w);
     if DISASTERS.contains(&seed) {
@@ -223,7 +228,7 @@ pub(crate) fn story(seed: u64, mutant: Option<Mutant>) -> String {
     format!("{} of {all} steps are enough to break a property:\n{story}", kept.len())
 }
 
-fn step(w: &mut World, profile: &Profile) {
+pub(crate) fn step(w: &mut World, profile: &Profile) {
     let ms = match w.chance.below(40) {
         0 => 4_000 + w.chance.below(6_000),
         1..6 => w.chance.below(2_000),

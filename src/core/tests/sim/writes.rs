@@ -118,7 +118,7 @@ impl Server {
                     o.view.blueprint.quota = quota.unwrap_or(o.view.blueprint.quota);
                 })
             }),
-            ApiCall::Adopt { m, rv } => self.adopt(*m, *rv, now),
+            ApiCall::Adopt { m, rv, dormant } => self.adopt(*m, *rv, *dormant, now),
             ApiCall::RemoveVoterLabel { m, rv } => {
                 let right = self.pod(*m).is_some_and(|o| o.rv == *rv);
                 if right {
@@ -407,7 +407,7 @@ impl Server {
         MemberObj { m, rv, view, owned: true, source: restores.then(|| FIRST_SOURCE.into()) }
     }
 
-    fn adopt(&mut self, m: M, rv: Option<u64>, now: Time) -> bool {
+    fn adopt(&mut self, m: M, rv: Option<u64>, dormant: bool, now: Time) -> bool {
         let Some(spec) = self.cluster.as_ref().map(|c| c.view.blueprint.clone()) else { return false };
         if self.member(m).map(|o| o.rv) != rv {
             return false;
@@ -416,14 +416,20 @@ impl Server {
             let mut member = self.new_member(m, false, now);
             let tls = self.pvc(m).and_then(|v| v.tls.clone()).unwrap_or(member.view.blueprint.tls);
             member.view.peer_url = url_for(m, &tls);
-            member.view.blueprint = Blueprint { tls, ..spec };
+            let is_formed = self.cluster.as_ref().is_some_and(|c| c.view.recorded.cluster_id.is_some());
+            let had = self
+                .pvc(m)
+                .and_then(|v| v.revision.clone())
+                .filter(|_| !is_formed || self.target().is_none());
+            let Blueprint { pod, version, .. } = had.unwrap_or_else(|| spec.clone());
+            member.view.blueprint = Blueprint { tls, pod, version, ..spec };
             self.insert_member(member);
         }
         let uid = self.member(m).map(|o| o.view.uid.clone());
         let same = self.pvc(m).map(|v| v.of.clone()).or_else(|| self.pod(m)?.of.clone()) == uid;
         self.edit_member(m, |o| {
             (o.owned, o.view.adopted, o.view.seed, o.view.finalizer) = (true, true, false, true);
-            o.view.waiting = false;
+            (o.view.waiting, o.view.dormant) = (false, o.view.dormant || dormant);
             if !same {
                 (o.view.recorded.pvc_uid, o.view.recorded.pod_uid) = (None, None);
             }

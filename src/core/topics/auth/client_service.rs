@@ -1,6 +1,6 @@
 //! Keeps the client Service of a cluster with `spec.auth` closed, selecting no Pod, until authentication is on.
 //!
-//! Invariant: a Service is closed only while its cluster has never let a client in. The status records that, because anyone may
+//! Invariant: a Service is closed only while no client can be connected, and stays so until authentication is on. The status records that, because anyone may
 //! delete the Service. If the status is lost, the Service stays as it is, and the cluster counts as one with clients.
 
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     reason::Reason,
     situation::ClusterSituation,
     topics::auth::{
-        enabling::{self, is_empty, is_pending},
+        enabling::{self, has_no_clients, is_pending},
         root_password,
     },
     view::{ObjectState, Owned, ServiceKind},
@@ -21,8 +21,8 @@ const CLIENT: Owned = Owned::Service(ServiceKind::Client);
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     let action = match s.objects.get(&CLIENT)? {
         ObjectState::Absent if is_pending(s) => ClusterAction::CloseService { exists: false },
-        // Left by a former cluster of this name.
-        ObjectState::UpToDate | ObjectState::Drifted if is_pending(s) && is_empty(s) => {
+        // That of a stopped cluster, or of a former cluster of this name.
+        ObjectState::UpToDate | ObjectState::Drifted if is_pending(s) && has_no_clients(s) => {
             ClusterAction::CloseService { exists: true }
         }
         ObjectState::Closed if !enabling::is_off(s) => ClusterAction::OpenService,

@@ -3,10 +3,12 @@
 
 use crate::{
     condition::ConditionStatus,
+    former::Ownership,
     login::Login,
     running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
-    topics::clients,
+    topics::{clients, membership::pause},
+    view::Presence,
 };
 
 /// A failed login shows that authentication is on too. Clients must not depend on the operator's password.
@@ -14,17 +16,18 @@ pub(super) fn is_off(s: &ClusterSituation) -> bool {
     s.cluster.root.as_ref().is_some_and(|root| !root.was_enabled) && s.login == Login::Unknown
 }
 
-/// Whether nothing shows that the cluster has had a member.
-pub(super) fn is_empty(s: &ClusterSituation) -> bool {
-    !s.is_formed() && s.members.is_empty() && s.former.is_empty()
+/// Whether no client can be connected: the cluster has yet to start, or is stopped.
+pub(super) fn has_no_clients(s: &ClusterSituation) -> bool {
+    let is_new = !s.is_formed() && s.members.iter().all(|m| m.pod == Presence::Absent);
+    (is_new || pause::is_stopped(s)) && s.former.iter().all(|f| f.pod != Ownership::Orphan)
 }
 
-/// Whether authentication is yet to be turned on in a cluster that has never let a client in.
+/// Whether authentication is yet to be turned on in a cluster that has let no client in since its members started.
 pub(crate) fn is_pending(s: &ClusterSituation) -> bool {
-    is_off(s) && (is_empty(s) || s.cluster.recorded.auth_pending)
+    is_off(s) && (has_no_clients(s) || s.cluster.recorded.auth_pending)
 }
 
-/// Whether authentication is yet to be turned on, and clients may be connected. A new cluster's Service is closed meanwhile.
+/// Whether authentication is yet to be turned on, and clients may be connected. Without clients, the Service is closed meanwhile.
 pub(super) fn is_under_way(s: &ClusterSituation) -> bool {
     is_off(s) && !s.cluster.recorded.auth_pending
 }

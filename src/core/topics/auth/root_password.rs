@@ -52,7 +52,8 @@ fn generate(s: &ClusterSituation) -> Option<ClusterAction> {
     let kept = root.kept.next.or(root.kept.password);
     // Adopted volumes may have a password. A member that serves without a login shows that they have none. A restore gives root
     // the generated password.
-    let has_none = enabling::is_pending(s) || (enabling::is_off(s) && s.serving() > 0);
+    let is_new = s.former.is_empty() && !s.members.iter().any(|m| m.member.had_data());
+    let has_none = (enabling::is_pending(s) && is_new) || (enabling::is_off(s) && s.serving() > 0);
     (kept.is_some() || has_none).then_some(ClusterAction::GenerateRootSecret(kept))
 }
 

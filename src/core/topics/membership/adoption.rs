@@ -4,6 +4,9 @@
 //! The operator adopts them if all evidence points to one cluster, and never bootstraps a second cluster beside them. An
 //! adopted member counts as having had data: it neither bootstraps nor joins, so etcd refuses to start on an empty volume.
 //! Its PVC gets an owner only after etcd has answered from it as a member of this cluster, and is never deleted before that.
+//!
+//! An adoption is an edit of a stopped cluster. A member without a Pod comes back dormant, with the settings that its volume
+//! records. Those are the last good revision, and the member gets the target before it resumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,16 +17,17 @@ use crate::{
     former::{AdoptionBlocker, FormerMember, Ownership},
     ids::{ClusterId, MemberName, PeerUrl},
     reason::Reason,
-    record::RefusedRequest,
+    record::{LastGood, RefusedRequest},
     running::Running,
     situation::{ClusterSituation, MemberFacts},
+    spec::{Blueprint, Drift},
     time::Time,
 };
 
 /// Three objects for each of nine members. Keeps the condition's message short.
 const MAX_NAMES: usize = 27;
 
-const AWAITS_VOLUMES: &str = "there are no PVCs to adopt yet. Put them back. To form a new cluster instead, remove the annotation etcd-operator.cozystack.io/adopt-only";
+const AWAITS_VOLUMES: &str = "there are no PVCs to adopt yet. Put them back, with their labels. To form a new cluster instead, remove the annotation etcd-operator.cozystack.io/adopt-only";
 
 /// Why everything else waits, and the action that ends the wait. No action if only a user or Kubernetes can end it.
 pub(crate) type Halt = (ReasonMessage, Option<ClusterDecision>);
@@ -33,7 +37,7 @@ pub(crate) fn halt(s: &ClusterSituation) -> Option<Halt> {
     let action = match s.cluster.recorded.cluster_id {
         Some(id) => {
             let next = s.former.iter().find(|f| belongs(s, f, id));
-            next.map(adopt).or_else(|| missing_member(s))?
+            next.map(|f| adopt(s, f)).or_else(|| missing_member(s))?
         }
         None => return before_forming(s),
     };
@@ -77,11 +81,27 @@ fn before_forming(s: &ClusterSituation) -> Option<Halt> {
         );
         return Some(((Reason::FormerCluster, message), Some(delete(seed, Reason::FormerCluster))));
     }
-    adoptable.find(|f| can_be_built(s, f)).map(|f| adopting(s, adopt(f)))
+    adoptable.find(|f| can_be_built(s, f)).map(|f| adopting(s, adopt(s, f)))
 }
 
-fn adopt(f: &FormerMember) -> ClusterAction {
-    ClusterAction::Adopt { name: f.name.clone(), like: None }
+fn adopt(s: &ClusterSituation, f: &FormerMember) -> ClusterAction {
+    let recorded = &s.cluster.recorded;
+    // No member resumes during a recovery or a restore. And if no volume records the cluster ID, only a running member can tell it.
+    let is_fenced = recorded.recovery.as_ref().is_some_and(|recovery| recovery.is_under_way())
+        || recorded.in_place.as_ref().is_some_and(|restore| restore.stage.stops_members());
+    let can_resume = !is_fenced && (s.is_formed() || !cluster_ids(s).is_empty());
+    let dormant = can_resume && f.data() == Ownership::Orphan && f.pod != Ownership::Orphan;
+    ClusterAction::Adopt { name: f.name.clone(), like: None, dormant }
+}
+
+/// The last good revision beside the first target of an adopted cluster: the settings that most members came with.
+pub(crate) fn last_good(s: &ClusterSituation, target: &Blueprint) -> Option<Box<LastGood>> {
+    let all = || adopted(s).map(|m| &m.member.blueprint);
+    let had = all().max_by_key(|one| all().filter(|other| !one.differs_reversibly(other)).count())?;
+    let is_first = s.is_formed() && s.target().is_none() && s.cluster.recorded.drift == Some(Drift::Rolled);
+    let voters = all().count().max(3).min(s.cluster.replicas);
+    (is_first && s.cluster.is_rolling_update && had.differs_reversibly(target))
+        .then(|| Box::new(LastGood::of(had.clone(), voters)))
 }
 
 fn adopting(s: &ClusterSituation, action: ClusterAction) -> Halt {
@@ -150,7 +170,7 @@ fn missing_member(s: &ClusterSituation) -> Option<ClusterAction> {
             from.len() == to.len() && listed.is_at(&PeerUrl(m.member.peer_url.as_str().replace(&from, &to)))
         };
         let like = adopted(s).find(is_sibling).filter(|_| !exists)?;
-        Some(ClusterAction::Adopt { name: name.into(), like: Some(like.member.name.clone()) })
+        Some(ClusterAction::Adopt { name: name.into(), like: Some(like.member.name.clone()), dormant: false })
     })
 }
 
@@ -283,6 +303,7 @@ fn obstacle(s: &ClusterSituation) -> Option<String> {
     let obstacle = with_data(s).find_map(|f| f.obstacle.as_ref())?;
     let found = objects(with_data(s).filter(|f| f.obstacle.as_ref() == Some(obstacle)));
     let (why, step) = match obstacle {
+        AdoptionBlocker::NoLabels => return Some(unlabelled(s)),
         AdoptionBlocker::Namespace(other) => (
             format!("their members have addresses in namespace {other}"),
             format!("Put them back into {other}, or restore a snapshot into an EtcdCluster of another name"),
@@ -295,10 +316,6 @@ fn obstacle(s: &ClusterSituation) -> Option<String> {
             "storage.medium is Memory".to_owned(),
             "To continue with their data, delete this EtcdCluster, which keeps these objects, and create it without storage.medium".to_owned(),
         ),
-        AdoptionBlocker::MutualTls => (
-            "that cluster required client certificates, which tls.client does not".to_owned(),
-            "Put back operatorClientSecretRef, operatorClientIssuerRef or selfSigned. To serve their data to clients without a certificate, set the annotation etcd-operator.cozystack.io/acknowledge-mtls-off".to_owned(),
-        ),
         AdoptionBlocker::NoRecord | AdoptionBlocker::LeftBehind => (
             "nothing records the addresses of their members".to_owned(),
             "Put their EtcdMembers back, or restore a snapshot into an EtcdCluster of another name".to_owned(),
@@ -307,6 +324,17 @@ fn obstacle(s: &ClusterSituation) -> Option<String> {
     Some(format!(
         "{found} hold a former cluster of this name, and {why}. The operator neither adopts nor overwrites them. {step}. To start without their data, delete them, which destroys their data"
     ))
+}
+
+/// The operator does not label a PVC itself, because the PVC may be another workload's.
+fn unlabelled(s: &ClusterSituation) -> String {
+    let all = || with_data(s).filter(|f| f.obstacle == Some(AdoptionBlocker::NoLabels));
+    let cluster = &s.cluster.name;
+    format!(
+        "these PVCs have the names of members, and lack their labels: {}. They may hold the data of a former cluster {cluster}, so the operator starts no member. To adopt them, run `for m in {}; do kubectl label --overwrite pvc data-$m app.kubernetes.io/managed-by=etcd-operator etcd-operator.cozystack.io/cluster={cluster} app.kubernetes.io/component=$m; done`. To start without them, set the annotation etcd-operator.cozystack.io/left-behind=true on each, which keeps their data",
+        list(all().map(|f| format!("data-{}", f.name))),
+        list(all().map(|f| f.name.to_string()))
+    )
 }
 
 /// Only a running cluster can check a version change.
@@ -342,7 +370,7 @@ fn nothing_to_adopt(s: &ClusterSituation) -> String {
         );
     }
     format!(
-        "{all} remain from a former cluster {cluster}, without their PVCs. Put the PVCs back, and the operator adopts them. To start without the former data, delete these objects"
+        "{all} remain from a former cluster {cluster}, without their PVCs. Put the PVCs back with their labels, and the operator adopts them. To start without the former data, delete these objects"
     )
 }
 
@@ -394,13 +422,26 @@ pub(crate) fn awaits_quorum(s: &ClusterSituation) -> bool {
 pub(crate) fn awaiting_quorum(s: &ClusterSituation) -> Option<String> {
     awaits_quorum(s).then(|| {
         let names = list(newly_adopted(s).map(|m| m.member.name.to_string()));
+        let runs = |m: &MemberFacts| {
+            m.probe.status().is_some() || m.pod.present().is_some_and(|pod| pod.has_run() && !pod.crashes())
+        };
+        // A recovery needs a member that can run, and would give up members that only wait for their Pods.
+        if !fewer_than_quorum(s) && !s.members.iter().any(runs) {
+            let way_back = match s.cluster.recorded.last_good {
+                Some(_) => "If the spec is the cause, correct it. Meanwhile members that fail try the settings that their volumes record",
+                None => "If the spec is the cause, correct it: the operator knows no other settings to try",
+            };
+            return format!(
+                "etcd does not run yet on the adopted members {names}. Their volumes are kept. If this lasts, see the condition Degraded. {way_back}"
+            );
+        }
         let last = if s.is_formed() || cluster_id(s).is_some() {
             format!(
                 "recover from one member with `kubectl etcd recover {} --from MEMBER --force`, which loses the writes that only the others had",
                 s.cluster.name
             )
         } else {
-            "restore a snapshot into an EtcdCluster of another name".to_owned()
+            "restore a snapshot into an EtcdCluster of another name. No PVC records whether the members had peer TLS, so they run with that of the spec. If they had none, delete this EtcdCluster, which keeps the PVCs, and create it with tls.peer.plaintext".to_owned()
         };
         format!(
             "etcd has no quorum yet on the adopted members {names}. If the cluster had more members, put their PVCs back: that keeps all data. If they are gone for good, {last}"

@@ -5,6 +5,7 @@
 //! removal that it interrupts continues afterwards. The intent is stored on the EtcdMember itself (`spec.dormant`), so no other
 //! object and no stale cache can make the pause look like a removal.
 
+use super::adoption;
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},
     condition::ReasonMessage,
@@ -43,6 +44,10 @@ pub(crate) fn hold(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// Resumes the next dormant member. Members with data start together, because they need each other for a quorum. A joining
 /// member waits for them, because its etcd exits if no peer answers.
 pub(crate) fn resume(s: &ClusterSituation) -> Option<ClusterDecision> {
+    // The next status records the ID on the adopted volumes, and a later one the target.
+    if !s.is_formed() && adoption::cluster_id(s).is_some() {
+        return None;
+    }
     let can_start = |m: &MemberFacts| m.member.seed || m.member.had_data() || s.serving() > 0;
     let dormant = s.members.iter().find(|m| m.member.dormant && can_start(m))?;
     let (name, uid) = (dormant.member.name.clone(), dormant.member.uid.clone());
@@ -75,6 +80,11 @@ pub(crate) fn can_resume(s: &ClusterSituation) -> bool {
 /// Whether every member is dormant for a pause. Their Pods may still be there.
 pub(crate) fn is_parked(s: &ClusterSituation) -> bool {
     stops_members(s) && own(s).next().is_some() && own(s).all(|m| m.member.dormant)
+}
+
+/// Whether every member is stopped, so that the cluster has no clients.
+pub(crate) fn is_stopped(s: &ClusterSituation) -> bool {
+    own(s).next().is_some() && own(s).all(MemberFacts::is_stopped)
 }
 
 /// Whether the pause is complete: no Pod is left, and none is wanted.

@@ -28,7 +28,7 @@ pub(crate) fn certificates_differ(s: &ClusterSituation, has: &MemberTls, wants: 
         let first = |view: &PortView| has == Some(&view.secret) && wants == view.copies.keys().next();
         has == wants || s.cluster.tls.port(*port).is_some_and(first)
     };
-    let speaks = |tls: &MemberTls| (tls.mutual, tls.also_plain, tls.peer_stage, tls.default_peer);
+    let speaks = |tls: &MemberTls| (tls.mutual, tls.also_plain, tls.peer_stage, tls.peer_check());
     let follows = *wants != MemberTls::default() || has.is_transitioning();
     follows && !(Port::ALL.iter().all(same) && speaks(has) == speaks(wants))
 }

@@ -70,14 +70,21 @@ fn without_restart<'a>(s: &'a ClusterSituation) -> Option<ClusterDecision> {
         let is_absent = m.pod == Presence::Absent;
         // The next Pod counts as the requested restart.
         let asked = is_absent && input::can_restart(m) && drift::is_restart_requested(s, m);
-        let differs =
-            (!s.cluster.is_rolling_update || (m.member.dormant && is_absent)).then(|| drift::to_update(s, m));
+        let differs = (!s.cluster.is_rolling_update || m.is_stopped()).then(|| drift::to_update(s, m));
         let reason = differs.flatten().or(asked.then_some(Reason::RestartRequested))?;
         Some(Update { member: m, reason, urgency: Urgency::NoRestart, only: None })
     };
     // A dormant member that is to leave resumes for that, beside members that were created from the target.
     let mut updates = s.members.iter().filter(|m| must_run(s, m) || m.member.dormant).filter_map(due);
     updates.find(|update| holds::first(s, update).is_none()).map(|update| take(&update, Part::Pod))
+}
+
+/// A stopped member gets its certificates even if the rest of its update is held, so that it never resumes without them.
+fn certificates_of_stopped(s: &ClusterSituation) -> Option<ClusterDecision> {
+    let wanted = &s.followed()?.tls;
+    let lags =
+        |m: &&MemberFacts| m.is_stopped() && drift::certificates_differ(s, &m.member.blueprint.tls, wanted);
+    s.members.iter().find(lags).map(|m| update(m, Part::Irreversible, None))
 }
 
 /// The policy's next update, of those up to this urgency.
@@ -116,7 +123,10 @@ fn restart(s: &ClusterSituation, update: Update<'_>) -> ClusterDecision {
 
 /// The next update that stops no working member, or that can bring writes back.
 pub(crate) fn urgent(s: &ClusterSituation) -> Option<ClusterDecision> {
-    in_place(s).or_else(|| without_restart(s)).or_else(|| next(s, &Input::of(s)?, Urgency::NoSpace))
+    in_place(s)
+        .or_else(|| without_restart(s))
+        .or_else(|| certificates_of_stopped(s))
+        .or_else(|| next(s, &Input::of(s)?, Urgency::NoSpace))
 }
 
 /// The next restart of a working member.

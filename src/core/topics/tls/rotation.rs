@@ -80,7 +80,8 @@ pub(crate) fn mounts(s: &ClusterSituation) -> Option<MemberTls> {
     let is_default =
         s.cluster.tls.peer_is_default || before(s, Port::Peer).is_some_and(|had| had.default_peer.is_some());
     let check = if s.cluster.tls.peers_by_address { PeerCheck::ByAddress } else { PeerCheck::ByName };
-    mounts.default_peer = (is_default && mounts.peer.is_some()).then_some(check);
+    let is_chosen = s.cluster.tls.peer_is_default && mounts.client.is_some();
+    mounts.default_peer = (is_chosen || (is_default && mounts.peer.is_some())).then_some(check);
     Some(mounts)
 }
 

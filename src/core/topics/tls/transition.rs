@@ -4,11 +4,14 @@
 //!
 //! Invariant: on each port, all members are on two neighbouring stages: the target's, and the one that the recorded pass
 //! comes from. So a pass can be reversed at any time, and the next pass begins only when it is over.
+//!
+//! Stages protect connected clients and running members. A stopped cluster has neither, so it turns TLS on at once, as far as
+//! the peer URLs in its data allow.
 
 use std::time::Duration;
 
 use crate::{
-    action::{ClusterDecision, MemberDecision, delete},
+    action::{ClusterDecision, MemberDecision, Wait, delete},
     certificates::{MemberTls, Port},
     condition::ReasonMessage,
     guard::Change,
@@ -19,7 +22,10 @@ use crate::{
     situation::{ClusterSituation, MemberFacts, MemberSituation},
     stage::Stage,
     time::timeouts,
-    topics::rollout::drift,
+    topics::{
+        membership::{adoption::is_unconfirmed, pause},
+        rollout::drift,
+    },
 };
 
 /// Minimum length of a pass. A reversed pass may look finished while a write to an EtcdMember is still in flight: one call
@@ -74,6 +80,9 @@ fn asked(s: &ClusterSituation, port: Port) -> Stage {
 pub(crate) fn next(s: &ClusterSituation, port: Port, usable: bool) -> Stage {
     let asked = asked(s, port);
     let Some(now) = present(s, port) else { return asked };
+    if let Some(stage) = at_once(s, port).filter(|stage| usable || *stage == now) {
+        return stage;
+    }
     let former = former(s, port);
     let disagree = s.cluster.tls.clients_use.is_some_and(|used| used != asked);
     let step = match port {
@@ -83,6 +92,41 @@ pub(crate) fn next(s: &ClusterSituation, port: Port, usable: bool) -> Stage {
     };
     let begins = || (usable || asked != Stage::Tls) && held(s, port).is_none() && is_over(s);
     if step != now && (former == Some(step) || begins()) { step } else { now }
+}
+
+/// The stage that a stopped cluster takes without a pass. None if the cluster runs, or if its port follows the usual order.
+///
+/// Members dial each other at the URLs in their data, and only a quorum can change those. So several members first start with a
+/// plain peer port.
+fn at_once(s: &ClusterSituation, port: Port) -> Option<Stage> {
+    let is_held = matches!(held(s, port), Some(TlsHold::ReplaceMember(_)));
+    if !s.is_formed() || !pause::is_stopped(s) || asked(s, port) != Stage::Tls || is_held {
+        return None;
+    }
+    // More volumes of an adopted cluster may still come.
+    let is_alone = matches!(s.members.as_slice(), [m] if s.cluster.replicas == 1 || !is_unconfirmed(m));
+    match (port, present(s, port)?) {
+        (Port::Client, _) => Some(Stage::Tls),
+        (Port::Peer, Stage::Plain) => Some(Stage::ListensPlain),
+        // The pass then comes from a stage at which late members can reach it.
+        (Port::Peer, Stage::ListensPlain) if is_alone => Some(Stage::ListensTls),
+        (Port::Peer, _) => None,
+    }
+}
+
+/// Whether a stopped cluster has yet to get TLS or mTLS that it can start with.
+pub(crate) fn lacks_protection(s: &ClusterSituation) -> bool {
+    let lacks_mtls = s.cluster.tls.mutual && !s.members.iter().all(|m| m.member.blueprint.tls.mutual);
+    Port::ALL.into_iter().any(|port| {
+        at_once(s, port)
+            .is_some_and(|stage| present(s, port) != Some(stage) || (port == Port::Client && lacks_mtls))
+    })
+}
+
+/// Whether this target closes the client port of a stopped cluster. No pass records that.
+pub(crate) fn closes_at_once(s: &ClusterSituation, to: &MemberTls) -> bool {
+    let port = Port::Client;
+    at_once(s, port) == Some(to.stage(port)) && present(s, port) != Some(to.stage(port))
 }
 
 /// Deletes the seed of an unformed cluster if it is down, and TLS was turned on or off since it was created. No pass begins
@@ -134,6 +178,12 @@ pub(crate) fn pass(s: &ClusterSituation, to: &MemberTls) -> Option<Pass> {
         if port == Port::Client {
             pass.from.mutual = now.has_certificates() && had.is_some_and(|tls| tls.mutual);
         }
+    }
+    // No Pod is on an earlier stage, so there is none to go back to.
+    if at_once(s, Port::Client) == Some(to.stage(Port::Client)) {
+        let pass = pass.filter(|pass| pass.from.stage(Port::Peer) != to.stage(Port::Peer))?;
+        let from = MemberTls { client: to.client.clone(), also_plain: false, mutual: to.mutual, ..pass.from };
+        return Some(Pass { from, ..pass });
     }
     pass
 }
@@ -201,6 +251,16 @@ pub(crate) fn update_urls(s: &MemberSituation) -> Option<MemberDecision> {
     let url = &s.facts.member.peer_url;
     let due = s.facts.member.stays() && !s.list.at(url)?.has_schemes_of(url);
     due.then(|| MemberDecision::Ask(Change::Update { peer_url: url.clone() }))
+}
+
+/// Waits until etcd lists the URL on which the only voter listens. A learner could not reach that voter, and would block the update.
+pub(crate) fn await_listed_url(s: &ClusterSituation) -> Option<ClusterDecision> {
+    let [only] = s.members.as_slice() else { return None };
+    let url = &only.member.peer_url;
+    let is_unlisted = only.member.blueprint.tls.stage(Port::Peer) == Stage::ListensTls
+        && only.probe.serves()
+        && s.list.at(url).is_none_or(|listed| !listed.has_schemes_of(url));
+    is_unlisted.then_some(ClusterDecision::Wait(Wait::InProgress))
 }
 
 /// Why a port stays on another stage than the spec asks for. `problem` gives what is wrong with the certificates.

@@ -16,6 +16,14 @@ fn formed(uid: &str, spec: Value) -> EtcdCluster {
     cluster(uid, json!({"spec": spec, "status": {"clusterID": "00000000000000c1"}}))
 }
 
+fn member(
+    left: &Leftovers,
+    like: Option<&EtcdMember>,
+    cluster: &EtcdCluster,
+) -> Result<EtcdMember, BuildError> {
+    super::member(left, like, cluster, &PodSettings::default())
+}
+
 fn deletes() -> Value {
     json!({"storage": {"whenDeleted": "Delete"}})
 }
@@ -54,7 +62,8 @@ fn the_stored_record_of_a_seed_has_the_cluster_id_that_it_will_form() {
     let seed = member_of(&new, true);
     let text = &pvc_of(&seed, &new).annotations.unwrap()[labels::MEMBER];
     let record = json!({"clusterID": format!("{:016x}", resources::seed_cluster_id(&seed)), "namespace": "ns", "version": "3.6.16",
-        "memberUID": "member", "quotaBackendBytes": 204 << 20, "snapshotCount": 170});
+        "memberUID": "member", "quotaBackendBytes": 204 << 20, "snapshotCount": 170,
+        "podSettings": {"resources": {"requests": {"cpu": "1e-1", "memory": "134217728e0"}}}});
     assert_eq!(serde_json::from_str::<Value>(text).unwrap(), record);
 }
 
@@ -179,12 +188,10 @@ fn volumes_are_not_adopted_into_memory_nor_served_without_their_mtls_unasked() {
     let obstacle = |change| view(&left, &cluster("new", change)).unwrap().obstacle;
     assert_eq!(obstacle(json!({"spec": {"storage": {"medium": "Memory"}}})), Some(AdoptionBlocker::Medium));
     let server_only = json!({"tls": {"client": {"serverSecretRef": {"name": "s"}}}});
-    assert_eq!(obstacle(json!({ "spec": server_only })), Some(AdoptionBlocker::MutualTls));
-    let confirmed = json!({"annotations": {labels::ACKNOWLEDGE_MTLS_OFF: "yes"}});
-    assert_eq!(obstacle(json!({"spec": server_only, "metadata": confirmed})), None);
-    assert_eq!(obstacle(json!({"spec": {"tls": {"client": {"selfSigned": {}}}}})), None);
-    assert_eq!(obstacle(json!({})), None);
-    assert_eq!(member(&left, None, &cluster("new", json!({}))).unwrap().spec.tls, before.spec.tls);
+    for change in [json!({ "spec": server_only }), json!({})] {
+        assert_eq!(obstacle(change.clone()), None);
+        assert_eq!(member(&left, None, &cluster("new", change)).unwrap().spec.tls, before.spec.tls);
+    }
 }
 
 #[test]
@@ -231,14 +238,14 @@ fn a_restored_etcdmember_forgets_the_uids_and_generations_of_its_former_life() {
     let adopted = adopt(&member);
     let seen = crate::convert::observed::member(&adopted);
     assert_eq!((seen.adopted, seen.seed, seen.pod_generation, seen.recorded.pvc_uid), (true, false, 0, None));
-    let found = restored(&pvc).open().1.unwrap().metadata.clone();
+    let found = restored(&pvc).open(&new).1.unwrap().metadata.clone();
     assert_eq!(volume_record::wanted(&found, &adopted, &new, false), found, "etcd has not answered from it");
     assert_eq!(owners_of(&volume_record::wanted(&found, &adopted, &new, true)), ["restored", "new"]);
 }
 
 #[test]
-fn a_pod_of_a_former_etcdmember_is_outdated_only_if_the_spec_has_changed() {
-    let old = formed("old", json!({}));
+fn a_pod_of_a_former_etcdmember_is_outdated_only_if_its_member_cannot_get_its_settings() {
+    let old = formed("old", json!({"priorityClassName": "high"}));
     let before = member_of(&old, false);
     let mut pod = Pod::default();
     pod.annotations_mut().insert(labels::MEMBER_SPEC.into(), member_spec(&before));
@@ -246,8 +253,10 @@ fn a_pod_of_a_former_etcdmember_is_outdated_only_if_the_spec_has_changed() {
     let outdated = |change| {
         crate::convert::observed::pod(&pod, &member(&left, None, &cluster("new", change)).unwrap()).outdated
     };
-    assert!(!outdated(json!({"spec": {"replicas": 5, "storage": {"size": "2Gi"}}})));
-    assert!(outdated(json!({"spec": {"nodeSelector": {"pool": "etcd"}}})));
+    assert!(!outdated(
+        json!({"spec": {"replicas": 5, "storage": {"size": "2Gi"}, "priorityClassName": "high"}})
+    ));
+    assert!(outdated(json!({})));
 }
 
 #[test]
@@ -291,4 +300,78 @@ fn an_adopted_member_keeps_the_size_quota_and_snapshot_count_of_its_volume() {
         Leftovers { pvc: Some(CacheEntry::decoded(Arc::new(pvc))), ..restored(&ObjectMeta::default()) };
     let adopted = member(&left, None, &formed("new", json!({}))).unwrap().spec;
     assert_eq!((adopted.storage.size.0.as_str(), json!(adopted.options)), ("8Gi", options));
+}
+
+/// The Pod settings of a member that is built from the PVC of `old`, and those of `expected`.
+fn settings_after(old: &EtcdCluster, spec: Value, expected: Value) -> [String; 2] {
+    let left = restored(&pvc_of(&member_of(old, false), old));
+    let adopted = member(&left, None, &cluster("new", json!({ "spec": spec }))).unwrap();
+    [ObservedClusterSpec::from(&adopted.spec), ObservedClusterSpec::from(&formed("c", expected).spec)]
+        .map(|spec| spec_diff::blueprint(&spec).pod)
+}
+
+#[test]
+fn an_adopted_member_has_the_last_good_settings_also_if_its_cluster_was_deleted_during_a_rollout() {
+    let good = json!({"resources": {"limits": {"memory": "1Gi"}}, "options": {"logLevel": "warn"},
+        "tolerations": [{"key": "etcd"}], "nodeSelector": {"pool": "etcd"}});
+    let bad = json!({"resources": {"requests": {"cpu": "500"}}, "imageTagSuffix": "-typo", "priorityClassName": "typo",
+        "tolerations": [{"key": "etcd"}], "nodeSelector": {"pool": "etcd", "disk": "typo"}});
+    let settled = formed("old", good.clone());
+    let status = json!({"clusterID": "00000000000000c1", "lastGood": {"spec": ObservedClusterSpec::from(&settled.spec)}});
+    for old in [cluster("old", json!({"spec": bad, "status": status})), settled] {
+        let [has, expected] = settings_after(&old, bad.clone(), good.clone());
+        assert_eq!(has, expected);
+    }
+}
+
+#[test]
+fn a_record_gives_a_pod_nothing_that_admission_has_not_allowed_in_the_spec() {
+    let granted = json!({"priorityClassName": "system-node-critical", "tolerations": [{"operator": "Exists"}],
+        "nodeSelector": {"role": "control-plane"}, "podSecurityContext": {"runAsUser": 0},
+        "imagePullSecrets": [{"name": "other"}], "options": {"jwt": {"signMethod": "ES256", "secretRef": {"name": "other"}}},
+        "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms":
+            [{"matchExpressions": [{"key": "role", "operator": "Exists"}]}]}}}});
+    let asked = json!({"priorityClassName": "tenant", "tolerations": [{"key": "dedicated"}]});
+    let [has, expected] = settings_after(&formed("old", granted), asked.clone(), json!({}));
+    assert_eq!(has, expected);
+    for refused in
+        [json!({"imageRepository": "example.com/etcd"}), json!({"options": {"autoCompactionRetention": "x"}})]
+    {
+        let [has, expected] = settings_after(&formed("old", refused), asked.clone(), asked.clone());
+        assert_eq!(has, expected);
+    }
+}
+
+#[test]
+fn a_record_without_settings_is_adopted_with_those_of_the_spec_and_gets_them_in_one_write() {
+    let old = formed("old", json!({"resources": {"limits": {"cpu": "0.5"}}}));
+    let before = member_of(&old, false);
+    let mut pvc = pvc_of(&before, &old);
+    let record = VolumeRecord { pod_settings: None, ..VolumeRecord::of(&pvc).unwrap() };
+    pvc.annotations.as_mut().unwrap().insert(labels::MEMBER.into(), json!(record).to_string());
+    let new = cluster("new", json!({"spec": {"priorityClassName": "high"}}));
+    assert_eq!(
+        member(&restored(&pvc), None, &new).unwrap().spec.priority_class_name.as_deref(),
+        Some("high")
+    );
+    let written = volume_record::wanted(&pvc, &before, &old, false);
+    assert!(written != pvc && volume_record::wanted(&written, &before, &old, false) == written);
+}
+
+#[test]
+fn a_restore_of_the_newest_data_of_this_cluster_adopts_its_volumes() {
+    let old = formed("old", json!({}));
+    let left = restored(&pvc_of(&member_of(&old, false), &old));
+    let adopts = |target: Value| {
+        let source = json!({"pvc": {"claimName": "backups"}, "target": target});
+        let new = cluster("new", json!({"spec": {"bootstrap": {"restore": {"source": source}}}}));
+        view(&left, &new).unwrap().obstacle.is_none()
+    };
+    assert!(adopts(json!({"latest": true})) && adopts(json!({"latest": true, "allowEmpty": true})));
+    for (name, is_this) in
+        [("db", true), ("ns/db", true), ("00000000000000c1", true), ("prod/db", false), ("c2", false)]
+    {
+        assert_eq!(adopts(json!({"latest": true, "cluster": name})), is_this, "{name}");
+    }
+    assert!(!adopts(json!({"revision": 7})) && !adopts(json!({"time": "2026-01-01T00:00:00Z"})));
 }

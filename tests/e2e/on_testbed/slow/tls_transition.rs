@@ -280,8 +280,13 @@ async fn clients_move(on: bool) {
     scene.annotate("db", labels::TURN_OFF_TLS, (!on).then_some("client")).await;
     scene.edit("db", json!({"spec": {"tls": to}})).await;
     let asks = format!("{}={used}", labels::CLIENTS_USE);
-    wait_condition_within(&scene, "db", [conditions::PROGRESSING, "False", "AwaitingClients", &asks], LIMIT)
-        .await;
+    wait_condition_within(
+        &scene,
+        "db",
+        [conditions::PROGRESSING, "False", "AwaitingClients", &asks],
+        2 * LIMIT,
+    )
+    .await;
     finish(old, &scene).await;
 
     tls::suspend(!on);
@@ -289,8 +294,9 @@ async fn clients_move(on: bool) {
     scene.annotate("db", labels::CLIENTS_USE, Some(used)).await;
     rests(&scene).await;
     finish(new, &scene).await;
-    assert_eq!(pods.objects(), 9, "each member restarts twice");
-    assert!(!membership_log::check(&scene, &[]).contains_key("member-update"));
+    // Peers get TLS by default, and their first pass is that of the clients.
+    assert_eq!(pods.objects(), if on { 15 } else { 9 }, "each member restarts four times, or twice");
+    assert_eq!(membership_log::check(&scene, &[]).contains_key("member-update"), on);
 
     tls::suspend(on);
     for endpoint in etcd::endpoints(&scene, "db", true).await.values() {

@@ -1,3 +1,4 @@
+mod adoption;
 mod cert_manager;
 mod client_service;
 mod copies;

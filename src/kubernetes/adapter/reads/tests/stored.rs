@@ -139,7 +139,7 @@ fn parked_members_all_wake_on_their_volumes() {
     world.edit(&json!({"replicas": 3}));
     let done = world.run();
     assert_eq!(done.iter().filter(|name| **name == "CreatePod").count(), 3, "{done:?}");
-    assert_eq!(world.all("PersistentVolumeClaim").len(), 3);
+    assert_eq!(world.all("PersistentVolumeClaim").count(), 3);
 }
 
 #[test]
