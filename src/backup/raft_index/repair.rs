@@ -85,10 +85,10 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     fs::rename(&new, &folder)?;
     File::open(member)?.sync_all()?;
     let done = format!("the WAL {fault}, so the member continues from its database, at index {reached}");
-    if reached < wal.commit() {
-        let lost = wal.commit() - reached;
+    // Damage may hide the record that commits later entries.
+    if reached < wal.commit() || wal.is_damaged() {
         return Ok(Some(format!(
-            "{done}. {lost} later entries are lost. {} has what is left of them",
+            "{done}. Later entries may be lost. {} has what is left of them",
             old.display()
         )));
     }

@@ -187,6 +187,10 @@ impl Wal {
         self.ids
     }
 
+    pub(super) fn is_damaged(&self) -> bool {
+        self.is_damaged
+    }
+
     pub(super) fn commit(&self) -> u64 {
         self.state.commit
     }

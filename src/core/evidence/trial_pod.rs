@@ -67,9 +67,9 @@ pub(crate) fn is_kept_out(s: &ClusterSituation) -> bool {
     matches!(trouble, Some(PodFailure::Unschedulable(why)) if why.no_room && !why.node_full)
 }
 
-/// Whether the trial Pod has got as far as it can.
+/// Whether the trial Pod has got as far as it can. A Pod that preempts others may stop a voter, so no second trial may follow it.
 pub(crate) fn has_started(s: &ClusterSituation) -> bool {
-    pod(s).is_some_and(|pod| pod.waits_to_join)
+    pod(s).is_some_and(|pod| pod.waits_to_join || pod.nominated)
 }
 
 /// How long the trial Pod has waited for its node. None until it has one.

@@ -50,7 +50,13 @@ pub(crate) fn holds_all_restarts(s: &ClusterSituation) -> bool {
 fn kept_for_memory(s: &ClusterSituation) -> Option<&Blueprint> {
     let target =
         s.followed().filter(|target| s.is_outside_window() && target.pod != s.cluster.blueprint.pod)?;
-    let rests = |m: &MemberFacts| m.member.memory && m.member.blueprint.pod == target.pod && !m.has_failed();
+    // More room for data must come with its memory limit.
+    let (spec, has_quota) = (&s.cluster.blueprint, s.cluster.has_quota);
+    let grows = |has: &Blueprint| has.size < spec.size || (has_quota && has.quota < spec.quota);
+    let rests = |m: &MemberFacts| {
+        let has = &m.member.blueprint;
+        m.member.memory && has.pod == target.pod && !grows(has) && !m.has_failed()
+    };
     s.staying().all(rests).then_some(target)
 }
 

@@ -21,7 +21,7 @@ fn restore_source(cluster: &EtcdCluster) -> Option<String> {
 }
 
 /// Whether `bootstrap.restore` asks for other data than the volume with this record has. The newest data of a cluster is on
-/// its volumes, wherever its backups are.
+/// its volumes, wherever its backups are. A folder that must have a backup may be another cluster's, unless `cluster` says otherwise.
 pub(crate) fn asks_for_other_data(cluster: &EtcdCluster, record: Option<&VolumeRecord>) -> bool {
     let Some(restore) = cluster.spec.bootstrap.as_ref().and_then(|it| it.restore.as_ref()) else {
         return false;
@@ -38,7 +38,7 @@ pub(crate) fn asks_for_other_data(cluster: &EtcdCluster, record: Option<&VolumeR
         .source
         .target
         .as_ref()
-        .is_some_and(|it| it.latest && it.cluster.as_ref().is_none_or(is_this_cluster));
+        .is_some_and(|it| it.latest && it.cluster.as_ref().map_or(it.allow_empty, is_this_cluster));
     !is_newest && restore_source(cluster) != record.and_then(|record| record.restore_source.clone())
 }
 

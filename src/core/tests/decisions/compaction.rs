@@ -383,6 +383,7 @@ fn the_lowest_memory_limit_counts_that_a_member_has_or_is_about_to_get() {
     assert_eq!(heap(|s| pod_of(&mut s.members[2]).memory_limit = Some(256 * MIB)).1, 224);
     assert_eq!(heap(|s| s.cluster.memory_limit = Some(256 * MIB)).1, 224);
     assert_eq!(heap(|s| s.cluster.memory_limit = Some(4 * MIB)).1, 992, "no etcd starts with that");
+    assert_eq!(heap(|s| (s.cluster.memory_limit, s.cluster.paused) = (Some(256 * MIB), true)).1, 992);
     let rolled_back = |s: &mut ClusterSituation| {
         s.cluster.memory_limit = Some(64 * MIB);
         edit(s, |b| b.pod = "64Mi".into());

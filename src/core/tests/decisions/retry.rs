@@ -131,6 +131,18 @@ fn a_trial_pod_gives_way_to_a_voter_and_to_another_spec() {
 }
 
 #[test]
+fn a_trial_pod_that_preempts_a_voter_is_the_last_one() {
+    let mut s = had_no_node(3, "Insufficient cpu");
+    create_trial(&mut s, "Insufficient cpu");
+    pod_of(&mut s.trials[0]).nominated = true;
+    record(&mut s);
+    assert!(deletes_trial(&s));
+    s.trials.clear();
+    record(&mut s);
+    assert_eq!(s.rollback(), None);
+}
+
+#[test]
 fn no_trial_pod_speaks_for_a_member_that_its_volume_ties_to_a_full_node() {
     let why = "0/2 nodes are available: 1 Insufficient cpu, 1 node(s) had volume node affinity conflict.";
     let mut s = had_no_node(1, why);

@@ -428,6 +428,19 @@ fn a_stopped_cluster_does_not_resume_without_the_certificates_that_would_protect
 }
 
 #[test]
+fn migrated_members_do_not_resume_in_plaintext_under_a_spec_with_tls() {
+    let mut s = cluster(3, (0..3).map(voter).collect());
+    s.members[1].member.peer_url = "http://m1.c-headless.ns.svc:2380".into();
+    stop(&mut s);
+    ask_for_mtls(&mut s);
+    assert_eq!(resumes_with(&mut s), Err(ClusterDecision::Wait(Wait::CertificatesUnusable)));
+    assert!(report(&s).degraded.message.contains("member m1 has a DNS name"), "{:?}", report(&s));
+    Port::ALL.into_iter().for_each(|port| ask(&mut s, port, false));
+    s.cluster.tls.mutual = false;
+    assert_eq!(resumes_with(&mut s).unwrap().stages(), [Plain, Plain]);
+}
+
+#[test]
 fn a_stopped_member_gets_its_tls_although_the_rest_of_the_edit_waits_for_a_padded_log() {
     let mut s = edited(Port::Client, Plain, true);
     stop(&mut s);

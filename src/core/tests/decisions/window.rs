@@ -182,6 +182,14 @@ fn the_successor_of_a_member_in_memory_gets_no_waiting_edit() {
     assert_eq!(target(&s).pod, "new");
 }
 
+#[test]
+fn members_in_memory_get_no_larger_tmpfs_without_the_memory_limit_of_the_same_edit() {
+    let mut s = ClusterSituation { window: closed(), ..healthy(3) };
+    s.members.iter_mut().for_each(|m| m.member.memory = true);
+    edit(&mut s, |b| (b.pod, b.size) = ("more memory".into(), Some(1 << 40)));
+    assert_eq!((target(&s).pod.as_str(), target(&s).size), ("more memory", Some(1 << 40)));
+}
+
 fn no_node() -> Option<PodFailure> {
     Some(PodFailure::Unschedulable("no node".into()))
 }

@@ -91,11 +91,12 @@ fn largest_size(s: &ClusterSituation, m: &MemberFacts) -> u64 {
     lower.filter(|_| !s.has_alarm(Alarm::NoSpace)).fold(m.quota(), u64::min)
 }
 
-/// Bytes of the member's memory limit for the heap and, with data in memory, for the database. The limit in the spec counts before
+/// Bytes of the member's memory limit for the heap and, with data in memory, for the database. The limit in the spec counts just before
 /// a Pod has it, because etcd loads its index at the start. A member that does not answer can apply no compaction.
 fn memory(s: &ClusterSituation, m: &MemberFacts) -> Option<u64> {
     let present = m.pod.present().and_then(|pod| pod.memory_limit).filter(|_| m.probe.status().is_some());
-    let next = s.cluster.memory_limit.filter(|_| s.cluster.refused.is_empty() && s.rollback().is_none());
+    let waits = s.cluster.paused || s.is_outside_window() || !s.cluster.refused.is_empty();
+    let next = s.cluster.memory_limit.filter(|_| !waits && s.rollback().is_none());
     let wal = if m.member.memory { m.member.blueprint.wal_bytes().saturating_add(disk::UNPURGED) } else { 0 };
     let left =
         present.into_iter().chain(next).map(|limit| limit.saturating_sub(BESIDE_HEAP).saturating_sub(wal));

@@ -100,10 +100,11 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// Why certificates that the spec names are not used.
 pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
-    Port::ALL.iter().find_map(|port| match next(s, *port)? {
+    let of_port = |port: &Port| match next(s, *port)? {
         RotationStep::Wait(notice) => Some(notice),
         RotationStep::Read(_) | RotationStep::Write(_) => None,
-    })
+    };
+    transition::blocks_start(s).or_else(|| Port::ALL.iter().find_map(of_port))
 }
 
 /// When the first of the members' certificates for this port expires.

@@ -114,8 +114,20 @@ fn at_once(s: &ClusterSituation, port: Port) -> Option<Stage> {
     }
 }
 
-/// Whether a stopped cluster has yet to get TLS or mTLS that it can start with.
+/// Why a stopped cluster cannot get its client TLS before it starts.
+pub(super) fn blocks_start(s: &ClusterSituation) -> Option<ReasonMessage> {
+    let Some(TlsHold::ReplaceMember(name)) = held(s, Port::Client) else { return None };
+    let message = format!(
+        "member {name} has a DNS name from before its migration, which certificates may not cover. The operator starts no member without the TLS of the spec. To start without TLS, remove tls. Then delete such EtcdMembers one at a time, and add tls again"
+    );
+    (s.is_formed() && pause::is_stopped(s)).then_some((Reason::TlsChangeHeldBack, message))
+}
+
+/// Whether a stopped cluster has yet to get TLS or mTLS.
 pub(crate) fn lacks_protection(s: &ClusterSituation) -> bool {
+    if blocks_start(s).is_some() {
+        return true;
+    }
     let lacks_mtls = s.cluster.tls.mutual && !s.members.iter().all(|m| m.member.blueprint.tls.mutual);
     Port::ALL.into_iter().any(|port| {
         at_once(s, port)

@@ -367,7 +367,8 @@ fn a_restore_of_the_newest_data_of_this_cluster_adopts_its_volumes() {
         let new = cluster("new", json!({"spec": {"bootstrap": {"restore": {"source": source}}}}));
         view(&left, &new).unwrap().obstacle.is_none()
     };
-    assert!(adopts(json!({"latest": true})) && adopts(json!({"latest": true, "allowEmpty": true})));
+    assert!(adopts(json!({"latest": true, "allowEmpty": true})));
+    assert!(!adopts(json!({"latest": true})), "as in a clone of another cluster's folder");
     for (name, is_this) in
         [("db", true), ("ns/db", true), ("00000000000000c1", true), ("prod/db", false), ("c2", false)]
     {

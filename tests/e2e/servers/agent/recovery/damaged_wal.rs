@@ -158,6 +158,7 @@ mod slow {
             wal[at] ^= 1;
             fs::write(copy.wal(), wal).unwrap();
             copy.recover("a damaged record before entries that only the WAL has").await;
+            assert!(copy.server.data().join("member/wal.damaged").is_dir(), "damage may hide entries");
 
             // As in a Pod without the agent.
             copy.damage(OLDER_WAL);
