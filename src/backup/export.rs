@@ -42,6 +42,7 @@ pub(crate) async fn fetch_source(file: &Path) -> Result<Fetched, Failure> {
     let mut fetched = fetch::link_or_fetch(&source, settings, checksum.as_deref(), file).await?;
     match Protection::of_source(&*source, settings).await {
         Ok(protection) => protection.check(&fetched.source, settings)?,
+        Err(failure @ Failure::Transient(_)) => return Err(failure),
         // The credentials may allow only the file itself.
         Err(failure) => fetched.remarks += &format!(". Whether its cluster had TLS is not known: {failure}"),
     }

@@ -216,7 +216,7 @@ fn passwords_are_encrypted_once_tls_is_on_and_the_field_is_removed() {
 
 #[test]
 fn a_duration_gets_the_periodic_mode() {
-    let mode = |mode: &str| json!({"options": {"autoCompactionMode": mode}});
+    let mode = |mode: &str| json!({"options": {"autoCompactionMode": mode, "autoCompactionRetention": "1h"}});
     follow_edit(Reason::RetentionNotRevisions, json!({}), mode("revision"), mode("periodic"));
 }
 

@@ -81,7 +81,7 @@ pub(super) async fn wait_for(request: &Request, etcd: &Keys, growth: u64) -> Res
         if Instant::now() >= deadline {
             return Err(Failure::Transient(format!(
                 "the database has {} MiB in use, and a restore fills it only up to {} MiB. No compaction has made room. \
-                 Run kubectl etcd compact, or raise options.quotaBackendBytes and storage.size",
+                 Raise options.quotaBackendBytes and storage.size",
                 mib(in_use),
                 room >> 20
             )));

@@ -51,11 +51,12 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     if index < last.index {
         // The member had just received the leader's database. etcd would put that file in place too.
         let received = snap(member, &format!("{:016x}.snap.db", last.index));
-        if unless_absent(fs::rename(received, &database))?.is_none() {
+        if unless_absent(fs::rename(received, &database))?.is_some() {
+            File::open(member.join("snap"))?.sync_all()?;
+            index = applied(&database)?;
+        } else if !wal.reaches_snapshot_from(index) {
             return Ok(None);
         }
-        File::open(member.join("snap"))?.sync_all()?;
-        index = applied(&database)?;
     }
     let term = meta_number(&database, b"term")?;
     let has_snap = last.index == 0 || snap(member, &snap_name(last.term, last.index)).try_exists()?;
@@ -63,7 +64,7 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
         return Ok(None);
     };
 
-    let members = Members::read(&database)?;
+    let mut members = Members::read(&database)?;
     let by_name = || Some(Ids { member: members.id_of(identity.name)?, cluster: identity.cluster_id?.0 });
     let ids = wal.ids().or_else(by_name).filter(|ids| members.has(ids.member)).ok_or_else(|| {
         io::Error::other(format!(
@@ -71,6 +72,8 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
             identity.name
         ))
     })?;
+    // Only a voter is recovered, but etcd before 3.5.20 does not write a promotion to the database.
+    members.promote(ids.member);
     let (term, conf_state) = (term.max(1), members.encode_conf_state());
     let metadata = Metadata { conf_state: conf_state.clone(), index, term };
     write_snap(member, &Snapshot { data: members.encode_v2_store(), metadata })?;

@@ -166,9 +166,17 @@ impl Wal {
         match applied {
             _ if self.is_damaged => Some("has a damaged record"),
             _ if self.ids.is_none() => Some("is missing"),
+            _ if index < start.index => Some("has a raft snapshot that the database lacks"),
             Some(has) if index <= self.state.commit || *has == term => None,
             _ => Some("ends before the database"),
         }
+    }
+
+    /// Whether the entries after `index` lead to the last raft snapshot without a gap.
+    pub(super) fn reaches_snapshot_from(&self, index: u64) -> bool {
+        let last = self.snapshot();
+        let term = self.kept.get(&last.index).and_then(|entry| Some(Entry::decode(&**entry).ok()?.term));
+        term == Some(last.term) && (index + 1..last.index).all(|index| self.kept.contains_key(&index))
     }
 
     /// Writes a WAL into `folder` that begins with `snapshot`, and has the committed entries that follow without a gap. Returns its
@@ -233,13 +241,26 @@ fn bytes(file: &mut impl Read, count: u64) -> io::Result<Vec<u8>> {
 fn next_record(file: &mut impl Read, left: u64) -> io::Result<Option<(Option<Record>, u64)>> {
     let head = bytes(file, left.min(8))?;
     if head.iter().all(|byte| *byte == 0) {
-        return Ok(None);
+        // A disk loses whole sectors, which then read as zeros.
+        return Ok(has_data(file)?.then_some((None, left)));
     }
     let length = head.try_into().map_or(left, u64::from_le_bytes) & ((1 << LENGTH_BITS) - 1);
     let size = 8 + length.next_multiple_of(8);
     // A damaged length must not cost memory.
     let padded = bytes(file, if size <= left { size - 8 } else { 0 })?;
     Ok(Some((padded.get(..length as usize).and_then(|record| Record::decode(record).ok()), size)))
+}
+
+/// Whether the rest of the file has a byte that is not zero.
+fn has_data(file: &mut impl Read) -> io::Result<bool> {
+    let (zeros, mut chunk) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    loop {
+        match file.read(&mut chunk)? {
+            0 => return Ok(false),
+            length if chunk[..length] != zeros[..length] => return Ok(true),
+            _ => {}
+        }
+    }
 }
 
 /// The frames of records, each a kind and its data, that follow a record with the CRC `sum`.
@@ -292,6 +313,15 @@ mod tests {
         assert_eq!(fault(&[(1, 1), (2, 2)]), Some("ends before the database"), "another leader's entry");
         assert_eq!(fault(&[(1, 1), (1, 3)]), Some("has a gap"));
         assert_eq!(parse(&[], 2).fault(2, 3), Some("is missing"));
+    }
+
+    #[test]
+    fn zeros_end_a_wal_only_if_no_record_follows_them() {
+        let (start, whole) = (log(&[(1, 1)]).len(), log(&[(1, 1), (1, 2), (1, 3), (0, 3)]));
+        let mut file = [whole, vec![0; 4_096]].concat();
+        assert_eq!(parse(&file, 1).fault(1, 1), None);
+        file[start..start + 16].fill(0);
+        assert_eq!(parse(&file, 1).fault(1, 1), Some("has a damaged record"));
     }
 
     #[test]

@@ -2,12 +2,13 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// One document. No line is folded, so that a command or a token stays on one line for grep.
+/// One document. No line is folded, so that a command or a token stays on one line for grep. kubectl rejects a block scalar
+/// that begins with a tab, so text of several lines is quoted.
 ///
 /// # Errors
 /// If `value` has no form in YAML.
 pub fn to_string(value: &impl Serialize) -> Result<String, String> {
-    let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX };
+    let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX, prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(value, options).map_err(|error| error.to_string())
 }
 
@@ -46,6 +47,8 @@ mod tests {
             "\n",
             "k8s\0\n",
             "\ta\n\u{2028}",
+            "\tx\ny\n",
+            "\n\tx",
             " a",
             "a: b",
             "a #b",

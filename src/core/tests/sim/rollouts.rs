@@ -18,7 +18,7 @@ fn set_metadata(w: &mut World, metadata: impl Into<String>) {
 }
 
 fn pods(w: &World) -> Vec<String> {
-    w.server.pods.iter().map(|pod| pod.view.uid.to_string()).collect()
+    w.server.pods.iter().filter(|pod| !w.server.is_trial(pod.m)).map(|pod| pod.view.uid.to_string()).collect()
 }
 
 /// An annotation injects an agent that does not start. It restarts nothing, and then a member loses its Pod.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use etcd_operator_api::EtcdClusterStatus;
 use etcd_operator_core::{
-    action::{ClusterDecision, MemberDecision},
+    action::{ClusterAction, ClusterDecision, MemberDecision},
     cluster::decide,
     etcd::{ListedMember, MemberList, MemberStatus, Probe},
     guard::GuardReport,
@@ -197,6 +197,10 @@ impl World {
         let s = self.memory.situation(&observed, now).unwrap();
         let mut writes = Vec::new();
         if let ClusterDecision::Act(action) = decide(&s) {
+            // The adapter signs by the real clock, so the new certificate lies in the sample's future.
+            if let (ClusterAction::PutClientSecret(_), Some(backoff)) = (&action, action.non_blocking_key()) {
+                self.memory.hold(backoff, s.cluster.generation, now + Duration::from_secs(3_600));
+            }
             writes.push((action.name(), kubernetes.act(key, action, "new".into(), None)));
         }
         for ObservedMember { member, .. } in &observed.members {

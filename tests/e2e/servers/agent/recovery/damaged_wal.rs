@@ -160,6 +160,12 @@ mod slow {
             copy.recover("a damaged record before entries that only the WAL has").await;
             assert!(copy.server.data().join("member/wal.damaged").is_dir(), "damage may hide entries");
 
+            copy.damage("true");
+            let (mut wal, at) = copy.offset_of("later/10");
+            wal[at / 512 * 512..][..512].fill(0);
+            fs::write(copy.wal(), wal).unwrap();
+            assert!(copy.recover("a sector of zeros").await.contains("wal.damaged has what is left"));
+
             // As in a Pod without the agent.
             copy.damage(OLDER_WAL);
             let flags = copy.agent().get_args().skip(2).map(ToOwned::to_owned).collect::<Vec<_>>();
