@@ -2,14 +2,19 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// One document. No line is folded, so that a command or a token stays on one line for grep. kubectl rejects a block scalar
-/// that begins with a tab, so text of several lines is quoted.
+/// One document. No line is folded, so that a command or a token stays on one line for grep.
 ///
 /// # Errors
 /// If `value` has no form in YAML.
 pub fn to_string(value: &impl Serialize) -> Result<String, String> {
-    let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX, prefer_block_scalars: false };
-    serde_saphyr::to_string_with_options(value, options).map_err(|error| error.to_string())
+    let write = |prefer_block_scalars: bool| {
+        let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX, prefer_block_scalars: prefer_block_scalars };
+        serde_saphyr::to_string_with_options(value, options).map_err(|error| error.to_string())
+    };
+    let text = write(true)?;
+    // kubectl rejects a block scalar that begins with a tab.
+    let has_tab = text.lines().any(|line| line.trim_start_matches(' ').starts_with('\t'));
+    if has_tab { write(false) } else { Ok(text) }
 }
 
 /// Reads one document.
