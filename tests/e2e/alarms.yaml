@@ -27,7 +27,7 @@ tests:
   bootstrap::slow::the_first_pod_lost_between_two_voters_and_three_comes_back_with_its_data: [outage]
   "clients::": [member-down]
   clients::a_client_writes_with_its_secret_under_an_added_address_and_after_authentication_is_turned_on: [outage, ClientSecretIncomplete, PeersUnverified]
-  clients::clients_that_were_removed_or_that_the_new_manifest_omits_stay_out_of_adopted_volumes: [outage, FormerCATrusted]
+  clients::clients_that_were_removed_or_that_the_new_manifest_omits_stay_out_of_adopted_volumes: [lost-objects, CertificatesHeldBack, FormerCATrusted]
   clients::root_logs_in_to_a_plain_member_only_once_the_spec_allows_that: [AuthCredentialsRejected, AuthRequiredNotConfigured, PasswordsUnencrypted, PeersUnverified]
   "conflicts::": [member-down]
   continuous::slow::a_lost_snapshot_is_noticed: [BackupFileMissing, BackupFailing, BackupGap]
@@ -51,6 +51,10 @@ tests:
   "disasters::": [lost-objects]
   disasters::a_bad_setting_in_the_new_manifest_is_rolled_back_to_what_the_volumes_record: [PodUnschedulable, RolledBack]
   disasters::a_namespace_that_velero_restores_is_adopted_with_tls_and_auth: [PodUnschedulable]
+  # No record has the members' quota and snapshot count.
+  disasters::claims_that_are_made_by_hand: [QuotaExceedsStorage, WalExceedsStorage]
+  # Only a quorum can change the peer URLs.
+  disasters::plain_volumes_are_served: [PeersUnverified]
   disasters::slow::bare_volumes_are_enough_and_too_few_of_them_name_the_steps: [recovery]
   "evictions::": [member-down]
   evictions::a_second_pdb_is_named_as_the_reason_why_a_restart_waits: [ObjectRefused]

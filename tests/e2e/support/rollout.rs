@@ -80,7 +80,7 @@ impl Rollout {
                 uids.remove(&seen.object.uid());
             }
         }
-        uids.len() - self.before.len()
+        uids.iter().filter(|uid| !self.before.values().any(|old| old == *uid)).count()
     }
 
     /// The smallest number of Pods that were ready at the same time, from the first state that was seen on.

@@ -340,7 +340,14 @@ impl Rollout<'_> {
         }
         let is_untried = m.state == Permitted { changes_revision: true };
         let is_in_vain = m.revision == Abandoned && matches!(m.state, Down(_) | Lost);
-        m.revision != LastGood && (m.has_failed() || is_untried || is_in_vain)
+        m.revision != LastGood && (m.has_failed() || is_untried || is_in_vain || self.shares_the_failure(m))
+    }
+
+    /// A stopped cluster starts all voters with the target. Once a quorum has gone back, the others need not each wait to fail.
+    fn shares_the_failure(&self, m: &Member) -> bool {
+        let by = self.pause().and_then(|pause| self.members.get(pause.by?));
+        let has_gone_back = by.is_some_and(|by| by.revision == LastGood && by.state == Healthy);
+        has_gone_back && m.state == Down(Pending) && !m.joining && !self.target_has_started()
     }
 
     /// Abandoned revisions go first, and among them the Pods that have not started. Then comes the member that is the least loss,
