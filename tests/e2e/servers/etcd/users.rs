@@ -6,7 +6,7 @@ use etcd_operator_core::{
     accounts::{Access, Keys, UserView, UsersView},
     login::{Login, Password, PasswordId, SpecPassword},
     observed::Endpoint,
-    topics::auth::grants::plan,
+    topics::auth::{grants::plan, open_watches::PENDING},
 };
 use etcd_operator_etcd::{EtcdUsers as _, LoginSource, RootAccess as _, Session, Users};
 
@@ -105,7 +105,7 @@ async fn the_life_of_a_user(version: &str) {
         apply(&a, &none, "").await;
         let found = users.read(&none, None).await.unwrap().unwrap();
         assert_eq!(found.users.into_keys().collect::<Vec<_>>(), left);
-        assert_eq!(found.roles.into_keys().collect::<Vec<_>>(), ["root"]);
+        assert_eq!(found.roles.into_keys().collect::<Vec<_>>(), [PENDING, "root"]);
     }
 
     assert!(may(&a, ROOT, "auth disable"));
