@@ -27,7 +27,8 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// The record with what is known by now.
 pub(super) fn record(s: &ClusterSituation, retry: Retry) -> Retry {
-    let can_spare = s.has_spare_voter() && retry.after <= s.now;
+    // The third voter of a smaller cluster is only a successor.
+    let can_spare = s.has_spare_voter() && s.cluster.replicas > 2 && retry.after <= s.now;
     let is_due = s.rollback().is_some()
         && match trial_pod::awaits(s) {
             Some(Awaits::TrialPod) => trial_pod::has_started(s) || (can_spare && trial_pod::is_kept_out(s)),
