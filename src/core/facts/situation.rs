@@ -82,6 +82,11 @@ pub struct MemberFacts {
 }
 
 impl MemberFacts {
+    /// Whether etcd has yet to answer from this adopted volume as a member of this cluster.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.member.adopted && self.pvc.present().is_some_and(|pvc| !pvc.claimed)
+    }
+
     /// The quota that the member runs with. It may differ from that of its spec.
     pub fn quota(&self) -> u64 {
         self.member.quota_in(&self.pod)

@@ -388,11 +388,6 @@ fn list(names: impl Iterator<Item = String>) -> String {
     names.take(MAX_NAMES).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether etcd has yet to answer from this adopted volume as a member of this cluster.
-pub(crate) fn is_unconfirmed(m: &MemberFacts) -> bool {
-    m.member.adopted && m.pvc.present().is_some_and(|pvc| !pvc.claimed)
-}
-
 /// Whether fewer members were found than a quorum of `spec.replicas`.
 pub(crate) fn fewer_than_quorum(s: &ClusterSituation) -> bool {
     s.members.iter().filter(|m| m.member.memory || m.pvc.present().is_some()).count()
@@ -410,7 +405,7 @@ pub(crate) fn is_migrating(s: &ClusterSituation) -> bool {
 const MIGRATION: std::time::Duration = std::time::Duration::from_secs(600);
 
 fn newly_adopted(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
-    adopted(s).filter(|m| !s.is_formed() || is_unconfirmed(m))
+    adopted(s).filter(|m| !s.is_formed() || m.is_unconfirmed())
 }
 
 /// Whether members were adopted, and none serves yet.

@@ -24,10 +24,7 @@ use crate::{
     record::ClusterRecord,
     running::known,
     situation::{ClusterSituation, MemberFacts},
-    topics::{
-        leadership,
-        membership::{adoption::is_unconfirmed, pause::is_parked},
-    },
+    topics::{leadership, membership::pause::is_parked},
     view::{PdbState, PodView},
 };
 
@@ -66,7 +63,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     }
     let voters = covered(s, s.wanted().unwrap_or(0), None);
     // Only etcd can tell how many voters an adopted cluster has.
-    if voters == 0 || (s.list.list().is_none() && s.members.iter().any(is_unconfirmed)) {
+    if voters == 0 || (s.list.list().is_none() && s.members.iter().any(MemberFacts::is_unconfirmed)) {
         return None;
     }
     let wanted = if hidden_weakness(s).is_some() { voters } else { quorum(voters) };

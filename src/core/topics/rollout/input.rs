@@ -150,6 +150,7 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
         full,
         restarted: s.is_voter(m) && is_restarted(s, m),
         crashed: health::has_crashed(s, m),
+        unconfirmed: m.is_unconfirmed(),
         held: false,
     };
     Entry { seen, update, is_outdated: due.is_some(), hold: holds::first(s, &update) }

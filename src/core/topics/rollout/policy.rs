@@ -78,6 +78,8 @@ pub(super) struct Member {
     pub restarted: bool,
     /// Whether etcd has crashed in it in the last ten minutes, with new settings.
     pub crashed: bool,
+    /// Whether it was adopted, and etcd has not answered in it since.
+    pub unconfirmed: bool,
     /// Whether a check in `holds.rs` says "not yet".
     pub held: bool,
 }
@@ -343,11 +345,11 @@ impl Rollout<'_> {
         m.revision != LastGood && (m.has_failed() || is_untried || is_in_vain || self.shares_the_failure(m))
     }
 
-    /// A stopped cluster starts all voters with the target. Once a quorum has gone back, the others need not each wait to fail.
+    /// Adopted voters all start with the target. Once a quorum has gone back, the others need not each wait to fail.
     fn shares_the_failure(&self, m: &Member) -> bool {
         let by = self.pause().and_then(|pause| self.members.get(pause.by?));
         let has_gone_back = by.is_some_and(|by| by.revision == LastGood && by.state == Healthy);
-        has_gone_back && m.state == Down(Pending) && !m.joining && !self.target_has_started()
+        has_gone_back && m.state == Down(Pending) && m.unconfirmed && !self.target_has_started()
     }
 
     /// Abandoned revisions go first, and among them the Pods that have not started. Then comes the member that is the least loss,

@@ -22,10 +22,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts, MemberSituation},
     stage::Stage,
     time::timeouts,
-    topics::{
-        membership::{adoption::is_unconfirmed, pause},
-        rollout::drift,
-    },
+    topics::{membership::pause, rollout::drift},
 };
 
 /// Minimum length of a pass. A reversed pass may look finished while a write to an EtcdMember is still in flight: one call
@@ -104,7 +101,7 @@ fn at_once(s: &ClusterSituation, port: Port) -> Option<Stage> {
         return None;
     }
     // More volumes of an adopted cluster may still come.
-    let is_alone = matches!(s.members.as_slice(), [m] if s.cluster.replicas == 1 || !is_unconfirmed(m));
+    let is_alone = matches!(s.members.as_slice(), [m] if s.cluster.replicas == 1 || !m.is_unconfirmed());
     match (port, present(s, port)?) {
         (Port::Client, _) => Some(Stage::Tls),
         (Port::Peer, Stage::Plain) => Some(Stage::ListensPlain),

@@ -13,6 +13,7 @@ fn a_member_that_has_come_back_gets_the_target_before_the_next_pause() {
         full: false,
         restarted: true,
         crashed: false,
+        unconfirmed: false,
         held: false,
     };
     let decide_with = |second: Member| {
@@ -32,7 +33,7 @@ fn a_member_that_has_come_back_gets_the_target_before_the_next_pause() {
 }
 
 #[test]
-fn the_last_voter_of_a_stopped_cluster_goes_back_once_the_others_serve() {
+fn the_last_adopted_voter_goes_back_once_the_others_serve() {
     let member = |revision, state| Member {
         revision,
         state,
@@ -42,6 +43,7 @@ fn the_last_voter_of_a_stopped_cluster_goes_back_once_the_others_serve() {
         full: false,
         restarted: false,
         crashed: false,
+        unconfirmed: state != Healthy,
         held: false,
     };
     let decide_with = |second: Revision| {

@@ -192,7 +192,8 @@ async fn a_rollback_is_retried_and_restarts_each_member_only_for_that() {
 
     upgrade(&mut scene).await;
     all_get_priority_class(&scene).await;
-    restarts.check(&scene, "db", 1, 0).await;
+    // The member that has left had only the trial Pod.
+    restarts.check(&scene, "db", 1, 1).await;
     scene.finish().await;
 }
 
