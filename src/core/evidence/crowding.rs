@@ -105,9 +105,15 @@ pub(crate) fn is_set_up(s: &ClusterSituation, m: &MemberFacts) -> bool {
 /// Whether this drained voter is to be replaced now: a new member has a node, and no other voter would keep that member from
 /// joining. The quorum loses nothing, because the voter is down.
 pub(crate) fn is_evacuated(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    // A member that has not waited gets its Pod only as a learner, and etcd adds none while a voter is down.
+    let awaits_add =
+        |new: &MemberFacts| new.member.stays() && !s.is_listed(new) && new.pod.present().is_none();
+    let placed = s.nodes.of_members.values().filter(|node| !node.down && !node.unschedulable).count();
+    let has_place = s.waiting.iter().chain(&s.members).any(|new| !s.is_voter(new) && is_set_up(s, new))
+        || (s.nodes.usable_nodes > placed && s.members.iter().any(awaits_add));
     is_drained(s, m)
         && matches!(m.trouble(), Some(PodFailure::Unschedulable(_)))
-        && s.waiting.iter().chain(&s.members).any(|new| !s.is_voter(new) && is_set_up(s, new))
+        && has_place
         && s.voters().all(|other| other.probe.serves() || is_drained(s, other))
 }
 

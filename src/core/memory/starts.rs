@@ -11,6 +11,8 @@ use crate::{
 
 /// With so many Pods given up, the next one gets over four hours, or else `pendingTimeoutSeconds`.
 const MOST_GIVEN_UP: usize = 4;
+/// From the verdict on a Pod until its deletion is seen. Progress in this time comes too late to save the Pod.
+const REPLACEMENT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct StartsWatch {
@@ -36,6 +38,8 @@ struct WatchedPod {
     revision: Option<u64>,
     /// When its present stage began, if it has a node and shows no failure.
     quiet_since: Option<Time>,
+    /// When it was last known to have been in such a stage for a minute.
+    hung: Option<Time>,
 }
 
 impl StartsWatch {
@@ -60,6 +64,7 @@ impl StartsWatch {
         let last = self.pod.take();
         let quiet_for =
             last.as_ref().and_then(|last| last.quiet_since).map_or(Duration::ZERO, |at| now.since(at));
+        let hung = if quiet_for >= STUCK { Some(now) } else { last.as_ref().and_then(|last| last.hung) };
         let edited = member.pod_generation.max(member.metadata_generation);
         let is_outdated = last.as_ref().is_some_and(|last| last.made_from < edited);
         let same = last.filter(|last| pod.is_some_and(|pod| pod.uid == last.uid));
@@ -71,7 +76,7 @@ impl StartsWatch {
         if is_outage
             && is_outdated
             && same.is_none()
-            && quiet_for >= STUCK
+            && hung.is_some_and(|at| now.since(at) <= REPLACEMENT)
             && self.seen.given_up.len() < MOST_GIVEN_UP
         {
             self.seen.given_up.push(now);
@@ -98,6 +103,7 @@ impl StartsWatch {
             let waited = unscheduled_since.filter(|_| pod.node.is_some());
             self.seen.node_wait = waited.map_or(Duration::ZERO, |since| now.since(since));
         }
+        let hung = hung.filter(|_| same.is_some());
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
         if pod.ip.is_some() && !same.as_ref().is_some_and(|last| last.has_ip) {
             let setup = same.map_or(Duration::ZERO, |_| quiet_for);
@@ -111,6 +117,7 @@ impl StartsWatch {
             unscheduled_since: pod.node.is_none().then(|| unscheduled_since.unwrap_or(now)),
             revision: of_pod,
             quiet_since,
+            hung,
         });
     }
 }

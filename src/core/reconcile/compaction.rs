@@ -97,6 +97,8 @@ pub struct Compactor {
     freed: u64,
     /// The bytes in use that the present round aims at.
     goal: Option<u64>,
+    /// The bytes in use before the present round's last step.
+    before_step: Option<u64>,
     heap: Heap,
     snapshot: SnapshotGrowth,
     pending: Option<Pending>,
@@ -268,14 +270,19 @@ impl Compactor {
             0 => sample.revision,
             _ => self.history.revision_freeing(self.history.bytes().saturating_sub(kept)),
         };
-        let wanted = self.history.revision_freeing(in_use - goal).min(newest);
+        // Above this size, writes count for more than a backup without a gap.
+        let lead = self.rate.saturating_mul(LEAD_SECONDS).min(quota / 6);
+        let critical =
+            if sample.is_full { limits.curable } else { threshold.midpoint(quota).min(quota - lead) };
+        let cannot_wait = in_use > critical && !sample.is_full;
+        // The last step has met live keys where the estimate had history, and the writes leave no time for another error.
+        let loses_race = cannot_wait && self.before_step.is_some_and(|before| in_use > before);
+        let wanted =
+            if loses_race { newest } else { self.history.revision_freeing(in_use - goal).min(newest) };
         if wanted <= self.history.compacted() {
             self.end_round(in_use, true);
             return None;
         }
-        // Above this size, writes count for more than a backup without a gap.
-        let critical = if sample.is_full { limits.curable } else { threshold.midpoint(quota) };
-        let cannot_wait = in_use > critical && !sample.is_full;
         if now >= self.ask_after && !cannot_wait {
             return self.ask_recorders();
         }
@@ -291,6 +298,7 @@ impl Compactor {
         }
         let is_unmeasurable = limits.has_snapshot && !sample.is_full;
         let ends_round = revision == newest || is_unmeasurable;
+        self.before_step = Some(in_use);
         self.pending = Some(Pending { revision, ends_round, is_for_heap: false });
         Some(CompactionStep::Compact(revision))
     }
@@ -309,7 +317,7 @@ impl Compactor {
 
     fn end_round(&mut self, in_use: u64, is_exhausted: bool) {
         (self.goal, self.rest, self.is_exhausted) = (None, in_use, is_exhausted);
-        self.failing_since = None;
+        (self.before_step, self.failing_since) = (None, None);
     }
 
     /// Records the answer to [`CompactionStep::AskRecorders`].

@@ -612,15 +612,15 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
     );
 }
 
-/// The schedules that have found a fault of a rollout, and that no short script reaches.
+/// The schedules that have found a fault, and that no short script reaches.
 mod slow {
     use super::*;
-    use crate::sim::{outages::OUTAGES, slow::SLOW};
+    use crate::sim::{history::HISTORY, nodes::NODES, outages::OUTAGES, slow::SLOW};
 
     #[test]
     fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
         let outages = [
-            919, 1_772, 4_019, 4_097, 4_286, 5_536, 5_625, 7_002, 7_697, 9_954, 11_933, 12_394, 12_633,
+            466, 919, 1_772, 4_019, 4_097, 4_286, 5_536, 5_625, 7_002, 7_697, 9_954, 11_933, 12_394, 12_633,
             12_828, 13_765,
         ]
         .map(|offset| OUTAGES.start + offset);
@@ -630,11 +630,12 @@ mod slow {
         ]
         .map(|offset| EDITS.start + offset);
         let slow = [
-            2_843, 2_985, 4_059, 4_925, 6_851, 8_159, 9_782, 15_371, 15_407, 16_463, 16_706, 17_594, 17_759,
-            18_183, 18_859,
+            273, 383, 647, 2_843, 2_985, 4_059, 4_925, 6_851, 8_159, 9_782, 15_371, 15_407, 16_463, 16_706,
+            17_594, 17_759, 18_183, 18_859,
         ]
         .map(|offset| SLOW.start + offset);
-        for seed in outages.into_iter().chain(edits).chain(slow) {
+        let others = [HISTORY.start + 551, NODES.start + 1_247];
+        for seed in outages.into_iter().chain(edits).chain(slow).chain(others) {
             if let Some(message) = schedule::run(seed, None).violation {
                 run::fail(seed, &message);
             }

@@ -56,7 +56,10 @@ impl<'a> Input<'a> {
         let is_only_metadata = phase == Phase::FirstAttempt && !health::is_on_trial(s);
         // An earlier release has recorded no retry. Its members stay as it would have left them.
         let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
-        let is_requested = phase == Phase::Retry && s.staying().any(|m| drift::is_restart_requested(s, m));
+        // The member that got the request may have left since.
+        let is_requested = phase == Phase::Retry
+            && (retry.is_some_and(|retry| retry.awaits.is_none())
+                || s.staying().any(|m| drift::is_restart_requested(s, m)));
         policy::decide(Rollout {
             members: &members,
             phase,

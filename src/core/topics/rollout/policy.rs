@@ -230,13 +230,13 @@ impl Rollout<'_> {
 
     /// A retry that began for a member that was down ends when that member is back.
     fn pause_without_evidence(&self) -> Option<Step> {
-        let all_run = self.members.iter().all(|m| matches!(m.state, Healthy | Starting));
-        (self.lacks_evidence() && all_run).then_some(Step::PauseAgain)
+        let is_back = |m: &Member| m.revision == LastGood && matches!(m.state, Healthy | Starting);
+        (self.lacks_evidence() && self.members.iter().all(is_back)).then_some(Step::PauseAgain)
     }
 
-    /// Whether no member has the target in a retry, and nothing warrants a restart for it.
+    /// Whether no voter has the target in a retry, and nothing warrants a restart for it.
     fn lacks_evidence(&self) -> bool {
-        let is_untried = self.members.iter().all(|m| m.revision == LastGood);
+        let is_untried = self.voters().all(|(_, m)| m.revision == LastGood);
         self.phase == Retry && self.service == Service::Writes && !self.may_retry && is_untried
     }
 
@@ -252,6 +252,7 @@ impl Rollout<'_> {
         // The voters' old Pods may take the room that a new member needs. So a voter tries the target, unless the joiner has crashed with it.
         if m.joining
             && !m.crashed
+            && !self.lacks_evidence()
             && ((self.has_spare && self.may_restart)
                 || (m.state == Failed(KeptOut) && outdated.next().is_some()))
         {
