@@ -39,13 +39,8 @@ pub(crate) fn read_target(text: &str) -> Result<Target, Failure> {
 pub(crate) async fn fetch_source(file: &Path) -> Result<Fetched, Failure> {
     let (settings, checksum) = (env(), env().optional("SNAPSHOT_CHECKSUM"));
     let source = location::source(settings).map_err(passing)?;
-    let mut fetched = fetch::link_or_fetch(&source, settings, checksum.as_deref(), file).await?;
-    match Protection::of_source(&*source, settings).await {
-        Ok(protection) => protection.check(&fetched.source, settings)?,
-        Err(failure @ Failure::Transient(_)) => return Err(failure),
-        // The credentials may allow only the file itself.
-        Err(failure) => fetched.remarks += &format!(". Whether its cluster had TLS is not known: {failure}"),
-    }
+    let fetched = fetch::link_or_fetch(&source, settings, checksum.as_deref(), file).await?;
+    Protection::of_source(&*source, settings).await?.check(&fetched.source, settings)?;
     Ok(fetched)
 }
 

@@ -19,7 +19,7 @@ use std::{
 use etcd_operator_core::revision::above;
 use prost::Message;
 
-pub(crate) use self::repair::{Identity, repair};
+pub(crate) use self::repair::{Identity, remove_replaced_wal, repair};
 use self::wal::{Wal, crc};
 use crate::{bolt, time};
 
@@ -63,6 +63,11 @@ pub(crate) fn applied(database: &Path) -> io::Result<u64> {
 fn meta_number(database: &Path, key: &[u8]) -> io::Result<u64> {
     let value = bolt::value(&File::open(database)?, b"meta", key)?;
     Ok(value.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes))
+}
+
+/// The index of the raft snapshot that etcd starts from. A newer `.snap` file may be left from before a repair.
+pub(crate) fn last_snapshot(member: &Path) -> io::Result<u64> {
+    Ok(Wal::read(&member.join("wal"))?.snapshot().index)
 }
 
 /// The index for data that had reached `known`, and continues at `revision`. That revision comes from the clock, which is ahead

@@ -10,9 +10,8 @@
 //!    the log from the first entry, and count other revisions than the survivor.
 
 use std::{
-    fs,
     io::{self, Write as _},
-    path::{Path, PathBuf},
+    path::PathBuf,
     pin::pin,
     process::Stdio,
     time::Duration,
@@ -49,7 +48,7 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
         ));
     };
     let member = PathBuf::from(data).join("member");
-    let (snapshots, database) = (member.join("snap"), member.join("snap/db"));
+    let database = member.join("snap/db");
     let cluster_id = optional("RECOVERY_CLUSTER_ID").and_then(|id| id.parse().ok());
     let identity = raft_index::Identity { name: flag("--name=").unwrap_or_default(), cluster_id };
     let raised = async {
@@ -59,7 +58,7 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
         let (applied, version) = run(command, port, applied_index_and_version(port), |_| {}).await?;
         // A start adds two entries, so the snapshot comes right after the replay. One in the middle of a replay can record
         // the wrong voters.
-        let count = applied.saturating_sub(last_snapshot(&snapshots)?).max(1);
+        let count = applied.saturating_sub(raft_index::last_snapshot(&member)?).max(1);
         let flags = [format!("--snapshot-count={count}"), "--log-level=info".to_owned()];
         let saved = Notify::new();
         // Only this message shows that the log has recorded the snapshot too. The file is written before that.
@@ -73,6 +72,7 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
         run(&[command, &flags[..]].concat(), port, saved.notified().map(Ok), listen).await?;
         let revision = revision::raise(&database, version)?;
         raft_index::raise(&member, applied, raft_index::next(raft_index::applied(&database)?, revision))?;
+        raft_index::remove_replaced_wal(&member)?;
         Ok(revision)
     };
     raised.await.map_err(|error: io::Error| Failure::Transient(error.to_string()))
@@ -133,11 +133,4 @@ async fn applied_index_and_version(port: u16) -> io::Result<(u64, EtcdVersion)> 
             _ => sleep(POLL_INTERVAL).await,
         }
     }
-}
-
-/// The index of the last raft snapshot, 0 if there is none. Its file is called `<term>-<index>.snap`.
-fn last_snapshot(folder: &Path) -> io::Result<u64> {
-    let index = |name: &str| u64::from_str_radix(name.strip_suffix(".snap")?.split_once('-')?.1, 16).ok();
-    let files = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
-    Ok(files.iter().filter_map(|file| index(file.file_name().to_str()?)).max().unwrap_or_default())
 }

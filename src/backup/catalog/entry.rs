@@ -83,7 +83,7 @@ pub(crate) struct Entry {
     pub(crate) artifact: Artifact,
 }
 
-fn path(file: &str) -> String {
+pub(super) fn path(file: &str) -> String {
     format!("catalog/{file}.json")
 }
 

@@ -2,7 +2,12 @@
 
 use etcd_operator_core::time::Time;
 
-use super::{Catalog, StoredSnapshot, entry::Entry, plan::Plan, search};
+use super::{
+    Catalog, StoredSnapshot,
+    entry::{self, Entry},
+    plan::Plan,
+    search,
+};
 use crate::{
     failure::Failure,
     location::{self, Location},
@@ -33,14 +38,23 @@ impl Protection {
         Self { cluster_id, client_tls, has_auth: entry.auth, is_assumed: false }
     }
 
-    /// From the entry beside the `source` that the settings name. Nothing is known without one.
+    /// From the entry beside the `source` that the settings name. Nothing is known without one, or with credentials for only the
+    /// file itself.
     pub(crate) async fn of_source(source: &dyn Location, settings: &Settings) -> Result<Self, Failure> {
         if settings.optional(OWN).is_none() {
             return Ok(Self::default());
         }
         let (folder, file) = location::folder_of_source(settings).await?;
         let size = source.find().await?.map_or(0, |found| found.size);
-        Ok(Entry::read(&*folder, &file, size).await?.as_ref().map(Self::of).unwrap_or_default())
+        match Entry::read(&*folder, &file, size).await {
+            Ok(entry) => Ok(entry.as_ref().map(Self::of).unwrap_or_default()),
+            Err(_) if folder.denies(&entry::path(&file)).await => Ok(Self::default()),
+            Err(Failure::Permanent(why)) => Err(Failure::Transient(format!(
+                "{why}. So it is not known how its cluster protected the keys. To restore them anyway, request the restore \
+                 with allowPlaintext: true in its source"
+            ))),
+            Err(failure) => Err(failure),
+        }
     }
 
     /// Takes over this client TLS if it is stronger. Returns whether it is.

@@ -110,6 +110,11 @@ pub(crate) trait Folder: Send + Sync {
     /// store withholds the file, as from an archive tier.
     async fn get(&self, path: &str, enough: usize) -> Result<Option<Bytes>, Failure>;
 
+    /// Whether the credentials may not read this path. Without the permission to list, S3 says so of a missing file too.
+    async fn denies(&self, _path: &str) -> bool {
+        false
+    }
+
     /// Stores a whole file, in place of an earlier one.
     async fn put(&self, path: &str, content: Bytes) -> Result<(), Failure>;
 

@@ -174,6 +174,11 @@ impl Folder for Objects {
         Ok(Some(content.into()))
     }
 
+    async fn denies(&self, path: &str) -> bool {
+        let Ok(path) = self.path(path) else { return false };
+        matches!(self.store.head(&path).await, Err(Error::PermissionDenied { .. }))
+    }
+
     async fn put(&self, path: &str, content: Bytes) -> Result<(), Failure> {
         let path = self.path(path)?;
         self.store

@@ -97,14 +97,6 @@ impl Spool {
     }
 }
 
-/// The protection of a single file. The credentials may allow only the file itself.
-async fn read_protection(file: &dyn Location) -> Result<Protection, Failure> {
-    match Protection::of_source(file, env()).await {
-        Err(Failure::Permanent(_)) => Ok(Protection::default()),
-        found => found,
-    }
-}
-
 impl Extract {
     /// Nothing of a damaged backup is returned. The folder `scratch` holds the unpacked snapshot meanwhile.
     pub(super) async fn take(source: Source, prefix: &str, scratch: &Path) -> Result<Self, Failure> {
@@ -114,7 +106,7 @@ impl Extract {
         let file = BufWriter::new(File::create(&path).map_err(unwritable)?);
         let mut spool = Spool { file, hash: Sha256::new(), count: 0 };
         if let Source::PrefixFile(location) | Source::ExactFile(location, _) = &source {
-            read_protection(&**location).await?.check(&location.uri(), env())?;
+            Protection::of_source(&**location, env()).await?.check(&location.uri(), env())?;
         }
         let (mut exact, mut protection) = (None, Protection::default());
         let (uri, revision, fetched) = match source {
@@ -131,7 +123,7 @@ impl Extract {
             Source::Snapshot => {
                 let fetched = export::fetch_source(&database).await?;
                 let location = location::source(env())?;
-                protection = read_protection(&*location).await?;
+                protection = Protection::of_source(&*location, env()).await?;
                 (fetched.source.clone(), None, Some(fetched))
             }
             Source::PrefixFile(location) => {

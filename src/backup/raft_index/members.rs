@@ -70,6 +70,10 @@ impl Members {
         self.present.iter_mut().filter(|member| member.id == id).for_each(|member| member.is_learner = false);
     }
 
+    pub(super) fn has_one_voter(&self) -> bool {
+        self.present.iter().filter(|member| !member.is_learner).count() == 1
+    }
+
     pub(super) fn encode_conf_state(&self) -> Vec<u8> {
         let ids = |learners| self.present.iter().filter(|m| m.is_learner == learners).map(|m| m.id).collect();
         ConfState { voters: ids(false), learners: ids(true) }.encode_to_vec()

@@ -25,7 +25,10 @@ use super::{
 
 /// etcd ignores these folders.
 const NEW_WAL: &str = "wal.new";
-const OLD_WAL: &str = "wal.damaged";
+/// The old WAL if it may have entries that the new one lacks. It stays.
+const DAMAGED_WAL: &str = "wal.damaged";
+/// The old WAL otherwise. It stays until etcd has run with the database, which may be damaged too.
+const REPLACED_WAL: &str = "wal.replaced";
 
 /// What identifies a member whose WAL has lost its IDs.
 pub(crate) struct Identity<'a> {
@@ -43,10 +46,12 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     }
     finish(member)?;
     // Without a database there is nothing to repair from, and etcd says what is missing.
-    let Some(mut index) = unless_absent(applied(&database))?.filter(|index| *index > 0) else {
+    let has_database = unless_absent(fs::metadata(&database))?.is_some_and(|file| file.len() > 0);
+    let mut index = if has_database { applied(&database)? } else { 0 };
+    if index == 0 {
         return Ok(None);
-    };
-    let wal = Wal::read_entries_after(&folder, index)?;
+    }
+    let mut wal = Wal::read_entries_after(&folder, index)?;
     let last = wal.snapshot();
     if index < last.index {
         // The member had just received the leader's database. etcd would put that file in place too.
@@ -74,13 +79,18 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     })?;
     // Only a voter is recovered, but etcd before 3.5.20 does not write a promotion to the database.
     members.promote(ids.member);
+    if members.has_one_voter() {
+        wal.commit_all();
+    }
     let (term, conf_state) = (term.max(1), members.encode_conf_state());
     let metadata = Metadata { conf_state: conf_state.clone(), index, term };
     write_snap(member, &Snapshot { data: members.encode_v2_store(), metadata })?;
     fs::create_dir(&new)?;
     let reached = wal.rewrite(&new, ids, &wal::Snapshot { index, term, conf_state: Some(conf_state) })?;
 
-    let old = member.join(OLD_WAL);
+    // Damage may hide the record that commits later entries.
+    let may_lose = reached < wal.commit() || wal.is_damaged();
+    let old = member.join(if may_lose { DAMAGED_WAL } else { REPLACED_WAL });
     if folder.try_exists()? {
         unless_absent(fs::remove_dir_all(&old))?;
         fs::rename(&folder, &old)?;
@@ -88,14 +98,13 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     fs::rename(&new, &folder)?;
     File::open(member)?.sync_all()?;
     let done = format!("the WAL {fault}, so the member continues from its database, at index {reached}");
-    // Damage may hide the record that commits later entries.
-    if reached < wal.commit() || wal.is_damaged() {
-        return Ok(Some(format!(
-            "{done}. Later entries may be lost. {} has what is left of them",
-            old.display()
-        )));
-    }
-    // The volume may have no room for two WALs.
-    unless_absent(fs::remove_dir_all(&old))?;
-    Ok(Some(done))
+    Ok(Some(match may_lose {
+        true => format!("{done}. Later entries may be lost. {} has what is left of them", old.display()),
+        false => done,
+    }))
+}
+
+/// Deletes the old WAL once the database has proved good. The volume may have no room for two WALs.
+pub(crate) fn remove_replaced_wal(member: &Path) -> io::Result<()> {
+    unless_absent(fs::remove_dir_all(member.join(REPLACED_WAL))).map(drop)
 }

@@ -115,7 +115,10 @@ impl Wal {
             let mut file = BufReader::new(File::open(&path)?);
             let mut left = file.get_ref().metadata()?.len();
             (wal.path, wal.end) = (path, 0);
-            while let Some((record, bytes)) = next_record(&mut file, left)? {
+            while let Some((record, mut bytes)) = next_record(&mut file, left)? {
+                if record.is_none() {
+                    bytes = skip_damage(&mut file, wal.end)?;
+                }
                 (left, wal.end) = (left.saturating_sub(bytes), wal.end + bytes);
                 if record.and_then(|record| wal.take(record, index)).is_none() {
                     wal.is_damaged = true;
@@ -191,6 +194,11 @@ impl Wal {
         write(folder, &format!("{0:016x}-{0:016x}.wal", 0), &frames).map(|()| commit)
     }
 
+    /// Commits every entry, as an only voter does when it starts. It acknowledges a write before its WAL records the commit.
+    pub(super) fn commit_all(&mut self) {
+        self.state.commit = self.kept.keys().copied().fold(self.state.commit, u64::max);
+    }
+
     pub(super) fn ids(&self) -> Option<Ids> {
         self.ids
     }
@@ -249,6 +257,23 @@ fn next_record(file: &mut impl Read, left: u64) -> io::Result<Option<(Option<Rec
     // A damaged length must not cost memory.
     let padded = bytes(file, if size <= left { size - 8 } else { 0 })?;
     Ok(Some((padded.get(..length as usize).and_then(|record| Record::decode(record).ok()), size)))
+}
+
+/// Moves from the damaged frame at `start` to the next record whose successor continues its CRC. Returns the distance.
+fn skip_damage(file: &mut BufReader<File>, start: u64) -> io::Result<u64> {
+    file.seek(SeekFrom::Start(start))?;
+    let rest = bytes(file, u64::MAX)?;
+    let record_at = |at: usize| {
+        let mut frame = rest.get(at..).filter(|frame| !frame.starts_with(&[0; 8]))?;
+        let (record, size) = next_record(&mut frame, (rest.len() - at) as u64).ok()??;
+        Some((record?, at + size as usize))
+    };
+    let begins_chain = |at: &usize| {
+        let Some((first, next)) = record_at(*at) else { return false };
+        record_at(next).is_some_and(|(second, _)| second.crc == crc(first.crc, &second.data))
+    };
+    let distance = (8..rest.len()).step_by(8).find(begins_chain).unwrap_or(rest.len()) as u64;
+    file.seek(SeekFrom::Start(start + distance)).map(|_| distance)
 }
 
 /// Whether the rest of the file has a byte that is not zero.
@@ -322,6 +347,17 @@ mod tests {
         assert_eq!(parse(&file, 1).fault(1, 1), None);
         file[start..start + 16].fill(0);
         assert_eq!(parse(&file, 1).fault(1, 1), Some("has a damaged record"));
+    }
+
+    #[test]
+    fn the_entries_after_a_sector_of_zeros_are_kept_and_an_only_voter_commits_the_last_one() {
+        let entries = Vec::from_iter((1..=100).flat_map(|index| [(0, index - 1), (1, index)]));
+        let (folder, mut file) = (tempfile::tempdir().unwrap(), log(&entries));
+        file[512..1_024].fill(0);
+        let (mut wal, start) = (parse(&file, 50), Snapshot { index: 50, term: 1, conf_state: None });
+        assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 99);
+        wal.commit_all();
+        assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 100);
     }
 
     #[test]

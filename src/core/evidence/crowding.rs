@@ -1,6 +1,6 @@
 //! Which voters share a node, where they could go, and which of them is to move now.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     nodes::{NodeView, Reach},
@@ -102,15 +102,16 @@ pub(crate) fn is_set_up(s: &ClusterSituation, m: &MemberFacts) -> bool {
         && node(s, m).is_some_and(|node| !node.down && !node.unschedulable)
 }
 
-/// Whether this drained voter is to be replaced now: a new member has a node, and no other voter would keep that member from
+/// Whether this drained voter is to be replaced now: a node is there for a new member, and no other voter would keep that member from
 /// joining. The quorum loses nothing, because the voter is down.
 pub(crate) fn is_evacuated(s: &ClusterSituation, m: &MemberFacts) -> bool {
     // A member that has not waited gets its Pod only as a learner, and etcd adds none while a voter is down.
     let awaits_add =
         |new: &MemberFacts| new.member.stays() && !s.is_listed(new) && new.pod.present().is_none();
-    let placed = s.nodes.of_members.values().filter(|node| !node.down && !node.unschedulable).count();
+    let usable = s.nodes.of_members.values().filter(|node| !node.down && !node.unschedulable);
+    let taken: BTreeSet<&String> = usable.map(|node| &node.name).collect();
     let has_place = s.waiting.iter().chain(&s.members).any(|new| !s.is_voter(new) && is_set_up(s, new))
-        || (s.nodes.usable_nodes > placed && s.members.iter().any(awaits_add));
+        || (s.nodes.usable_nodes > taken.len() && s.members.iter().any(awaits_add));
     is_drained(s, m)
         && matches!(m.trouble(), Some(PodFailure::Unschedulable(_)))
         && has_place

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::{
     backoff::BackoffKey,
     health::has_new_settings,
-    record::{Awaits, Recovery, Retry},
+    record::{Awaits, Recovery, Retry, names_priority_class},
     running::{lacks_quorum, stalled_for},
     situation::{ClusterSituation, MemberFacts},
     view::{PodFailure, PodView},
@@ -67,9 +67,11 @@ pub(crate) fn is_kept_out(s: &ClusterSituation) -> bool {
     matches!(trouble, Some(PodFailure::Unschedulable(why)) if why.no_room && !why.node_full)
 }
 
-/// Whether the trial Pod has got as far as it can. A Pod that preempts others may stop a voter, so no second trial may follow it.
+/// Whether the trial Pod has got as far as it can. With a new PriorityClass it may preempt a voter, so no second trial may follow a
+/// nomination.
 pub(crate) fn has_started(s: &ClusterSituation) -> bool {
-    pod(s).is_some_and(|pod| pod.waits_to_join || pod.nominated)
+    let has_new_priority = s.rollback().is_some_and(|pause| names_priority_class(&pause.why));
+    pod(s).is_some_and(|pod| pod.waits_to_join || (pod.nominated && has_new_priority))
 }
 
 /// How long the trial Pod has waited for its node. None until it has one.

@@ -162,6 +162,11 @@ pub struct Rollback {
     pub why: String,
 }
 
+/// Whether the API server has refused a Pod for its PriorityClass, by [`Rollback::why`]. Only then does the trial Pod get that class.
+pub fn names_priority_class(why: &str) -> bool {
+    why.contains("PriorityClass")
+}
+
 /// The next attempt with a spec that a member has failed with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retry {

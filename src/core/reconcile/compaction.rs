@@ -263,6 +263,7 @@ impl Compactor {
             }
             return None;
         }
+        self.before_step.take_if(|_| self.goal.is_none());
         let goal = *self.goal.get_or_insert(threshold.min(quota / 5 * 4) / 4 * 3);
         // Watchers may still be reading the newest writes.
         let kept = if sample.is_full { 0 } else { quota.saturating_sub(in_use) / 4 };
@@ -317,7 +318,7 @@ impl Compactor {
 
     fn end_round(&mut self, in_use: u64, is_exhausted: bool) {
         (self.goal, self.rest, self.is_exhausted) = (None, in_use, is_exhausted);
-        (self.before_step, self.failing_since) = (None, None);
+        self.failing_since = None;
     }
 
     /// Records the answer to [`CompactionStep::AskRecorders`].
@@ -343,6 +344,7 @@ impl Compactor {
                 self.backoff.get_or_insert_with(|| Backoff::new(Duration::from_millis(200), RESYNC_INTERVAL));
             self.not_before = now + backoff.failed(now);
             self.failing_since.get_or_insert(now);
+            self.before_step = None;
             return;
         };
         (self.backoff, self.failing_since) = (None, None);

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use etcd_operator_api::{EtcdCluster, EtcdOptions, ObservedClusterSpec, StorageMedium, bytes};
+use etcd_operator_core::record::names_priority_class;
 
 /// None before the first reconcile.
 pub(crate) fn of(cluster: &EtcdCluster) -> Option<Cow<'_, ObservedClusterSpec>> {
@@ -36,7 +37,7 @@ pub(crate) fn for_trial(cluster: &EtcdCluster) -> Option<ObservedClusterSpec> {
     let (mut trial, good) = (status.observed.clone()?, status.last_good.as_deref()?);
     trial.version.clone_from(&cluster.spec.version);
     (trial.storage.medium, trial.storage.storage_class_name) = (StorageMedium::Memory, None);
-    if !good.rollback.as_ref().is_some_and(|pause| pause.message.contains("PriorityClass")) {
+    if !good.rollback.as_ref().is_some_and(|pause| names_priority_class(&pause.message)) {
         trial.priority_class_name.clone_from(&good.spec.priority_class_name);
     }
     Some(trial)

@@ -15,6 +15,7 @@ use etcd_operator_core::{
         compaction::{Limits, limits},
         nospace::{NospaceStep, remedy},
     },
+    window::MaintenanceWindow,
 };
 
 use crate::{fixtures::*, steps::*};
@@ -384,6 +385,16 @@ fn the_lowest_memory_limit_counts_that_a_member_has_or_is_about_to_get() {
     assert_eq!(heap(|s| s.cluster.memory_limit = Some(256 * MIB)).1, 224);
     assert_eq!(heap(|s| s.cluster.memory_limit = Some(4 * MIB)).1, 992, "no etcd starts with that");
     assert_eq!(heap(|s| (s.cluster.memory_limit, s.cluster.paused) = (Some(256 * MIB), true)).1, 992);
+    fn await_window(s: &mut ClusterSituation) {
+        s.window = MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() };
+        (s.cluster.memory_limit, s.cluster.blueprint.pod) = (Some(256 * MIB), "256Mi".into());
+    }
+    let with_new_member = |s: &mut ClusterSituation| {
+        await_window(s);
+        s.waiting.push(newcomer(9));
+        s.waiting[0].member.blueprint = s.cluster.blueprint.clone();
+    };
+    assert_eq!((heap(await_window).1, heap(with_new_member).1), (992, 224));
     let rolled_back = |s: &mut ClusterSituation| {
         s.cluster.memory_limit = Some(64 * MIB);
         edit(s, |b| b.pod = "64Mi".into());

@@ -2,7 +2,7 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
-    record::Retry,
+    record::{Awaits, Retry},
     situation::*,
     version::EtcdVersion,
     view::*,
@@ -62,6 +62,15 @@ fn no_attempt_after_a_crash_costs_a_write_and_none_follows_the_rollback_of_an_ea
     let mut earlier = rolled_back();
     earlier.cluster.recorded.last_good.as_mut().unwrap().retry = None;
     assert_eq!([lasts(&mut one_away, 60), lasts(&mut earlier, 60)], [None; 2]);
+}
+
+#[test]
+fn a_retry_for_a_member_that_is_down_is_no_request_although_an_earlier_release_has_recorded_it() {
+    let mut s = rolled_back();
+    retry_of(&mut s).awaits = None;
+    crash_loop(&mut s, 1);
+    assert!(lasts(&mut s, 60).is_some());
+    assert_eq!(retry_of(&mut s).awaits, Some(Awaits::Request));
 }
 
 /// A member gets the spec, finds no node, and goes back.
@@ -131,10 +140,14 @@ fn a_trial_pod_gives_way_to_a_voter_and_to_another_spec() {
 }
 
 #[test]
-fn a_trial_pod_that_preempts_a_voter_is_the_last_one() {
+fn a_nomination_ends_a_trial_only_if_its_pod_may_preempt_a_voter() {
     let mut s = had_no_node(3, "Insufficient cpu");
     create_trial(&mut s, "Insufficient cpu");
     pod_of(&mut s.trials[0]).nominated = true;
+    record(&mut s);
+    assert!(!deletes_trial(&s));
+    let pause = s.cluster.recorded.last_good.as_mut().unwrap().rollback.as_mut().unwrap();
+    pause.why = "no PriorityClass with name high was found".into();
     record(&mut s);
     assert!(deletes_trial(&s));
     s.trials.clear();

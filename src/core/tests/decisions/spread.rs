@@ -244,6 +244,17 @@ fn an_evicted_voter_is_replaced_although_its_neighbour_has_begun_to_move() {
 }
 
 #[test]
+fn an_evicted_voter_makes_way_for_a_member_that_awaits_its_add_if_a_node_is_free() {
+    for (usable_nodes, is_deleted) in [(2, true), (1, false)] {
+        let mut s = drained("bbaa", "c", &[3]);
+        (s.cluster.replicas, s.nodes.usable_nodes) = (5, usable_nodes);
+        s.members.push(newcomer(9));
+        record(&mut s);
+        assert_eq!(deleted(&s), is_deleted.then(|| "m3".into()));
+    }
+}
+
+#[test]
 fn an_evicted_voter_keeps_its_data_unless_a_successor_can_join() {
     let mut pending = drained("baa", "c", &[1]);
     add_successor(&mut pending, None);

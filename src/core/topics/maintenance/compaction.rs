@@ -95,7 +95,10 @@ fn largest_size(s: &ClusterSituation, m: &MemberFacts) -> u64 {
 /// a Pod has it, because etcd loads its index at the start. A member that does not answer can apply no compaction.
 fn memory(s: &ClusterSituation, m: &MemberFacts) -> Option<u64> {
     let present = m.pod.present().and_then(|pod| pod.memory_limit).filter(|_| m.probe.status().is_some());
-    let waits = s.cluster.paused || s.is_outside_window() || !s.cluster.refused.is_empty();
+    // A new member gets the spec outside the window too.
+    let has_spec =
+        s.members.iter().chain(&s.waiting).any(|m| m.member.blueprint.pod == s.cluster.blueprint.pod);
+    let waits = s.cluster.paused || (s.is_outside_window() && !has_spec) || !s.cluster.refused.is_empty();
     let next = s.cluster.memory_limit.filter(|_| !waits && s.rollback().is_none());
     let wal = if m.member.memory { m.member.blueprint.wal_bytes().saturating_add(disk::UNPURGED) } else { 0 };
     let left =

@@ -42,7 +42,8 @@ pub(crate) fn turn(s: &ClusterSituation, next: impl Fn() -> Option<Blueprint>) -
             (Some(begin(s, last_tried, "it served again only with the last good spec")), good.retry)
         }
         Step::SwapMetadata => (Some(swap_metadata(s, good.rollback.clone()?)), good.retry),
-        Step::Resume => (None, good.retry),
+        // Without `awaits`, the retry would count as requested.
+        Step::Resume => (None, good.retry.map(|retry| Retry { awaits: Some(retry.awaits(s.now)), ..retry })),
         Step::StartOver => (None, requested(s, good)),
         Step::Update(_) | Step::Restart(_) => return None,
     };

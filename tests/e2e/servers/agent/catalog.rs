@@ -98,6 +98,10 @@ async fn the_entry_records_the_spec_and_keeps_protected_data_out_of_a_plaintext_
     let open = format!("jq -r .encryptedClusterSpec prod/catalog/b.* | base64 -d | age -d -i {}", key("old"));
     assert_eq!(shell(&folder.0, &open).trim(), spec);
 
+    shell(&folder.0, "truncate -s 50 prod/catalog/a.db.json");
+    let refused = restores(&with(volume(&folder.0, "prod/a.db"), "RESTORE_CLIENT_TLS", "None")).unwrap_err();
+    assert!(refused.contains("is damaged") && refused.contains("allowPlaintext"), "{refused}");
+
     // A file without an entry says nothing of its cluster.
     shell(&folder.0, "rm -r prod/catalog");
     restores(&with(volume(&folder.0, "prod/a.db"), "RESTORE_CLIENT_TLS", "None")).unwrap();

@@ -14,7 +14,7 @@ use super::*;
 use crate::agent::{
     bucket::Store,
     front::{ARCHIVED, Front},
-    support::{changed, delete, fill_with, shell},
+    support::{changed, delete, fill_with, restores, shell},
 };
 
 /// The folder `prod` behind a server that refuses the requests for which `refuses` holds.
@@ -75,6 +75,18 @@ async fn archived_objects_fail_only_the_targets_that_need_them() {
     })
     .await;
     assert!(expire(&place).unwrap().contains("and 3 segments"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_for_one_file_restore_it_but_an_outage_of_its_entry_skips_no_check() {
+    let (store, server) = (Store::start(false).await, Server::seed(version("3.6"), &[]).await);
+    save_base(&server, &store.at("prod"), "0");
+    let file = [("S3_KEY", "prod/0.db"), ("RESTORE_CLIENT_TLS", "None")];
+    let is_other = |head: &str| !head.contains("/0.db ");
+    let place = behind(&store, 403, b"<Error><Code>AccessDenied</Code></Error>", is_other).await;
+    restores(&changed(place, &file)).unwrap();
+    let place = behind(&store, 400, b"<Error><Code>RequestTimeout</Code></Error>", is_other).await;
+    assert!(restores(&changed(place, &file)).unwrap_err().contains("0.db.json"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

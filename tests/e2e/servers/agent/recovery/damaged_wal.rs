@@ -125,7 +125,18 @@ async fn a_database_that_is_ahead_of_its_wal_keeps_all_of_its_data() {
         let mut copy = LastCopy::new(minor, &[]).await;
         copy.damage(OLDER_WAL);
         assert!(copy.recover("an older WAL").await.contains("the WAL ends before the database"));
+        assert!(!copy.server.data().join("member/wal.replaced").exists());
         copy.takes_a_new_member().await;
+
+        copy.damage(OLDER_WAL);
+        let (database, wal) = (copy.server.data().join("member/snap/db"), fs::read(copy.wal()).unwrap());
+        let mut pages = fs::read(&database).unwrap();
+        let has_key = |page: &&mut [u8]| page.windows(8).any(|bytes| bytes == b"later/50");
+        pages.chunks_mut(4_096).filter(has_key).for_each(|page| page.fill(0));
+        fs::write(database, pages).unwrap();
+        assert!(!copy.agent().output().unwrap().status.success());
+        let kept = copy.server.data().join("member/wal.replaced").join(copy.wal().file_name().unwrap());
+        assert!(fs::read(kept).unwrap() == wal, "the WAL outlasts a database that is damaged too");
     }
 }
 
@@ -160,7 +171,7 @@ mod slow {
             copy.recover("a damaged record before entries that only the WAL has").await;
             assert!(copy.server.data().join("member/wal.damaged").is_dir(), "damage may hide entries");
 
-            copy.damage("true");
+            copy.damage("cp older-db data/member/snap/db");
             let (mut wal, at) = copy.offset_of("later/10");
             wal[at / 512 * 512..][..512].fill(0);
             fs::write(copy.wal(), wal).unwrap();
