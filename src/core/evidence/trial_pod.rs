@@ -70,7 +70,7 @@ pub(crate) fn is_kept_out(s: &ClusterSituation) -> bool {
 /// Whether the trial Pod has got as far as it can. With a new PriorityClass it may preempt a voter, so no second trial may follow a
 /// nomination.
 pub(crate) fn has_started(s: &ClusterSituation) -> bool {
-    let has_new_priority = s.rollback().is_some_and(|pause| names_priority_class(&pause.why));
+    let has_new_priority = s.rollback().is_some_and(|(_, pause)| names_priority_class(&pause.why));
     pod(s).is_some_and(|pod| pod.waits_to_join || (pod.nominated && has_new_priority))
 }
 
