@@ -54,7 +54,9 @@ pub(super) fn for_refusal(s: &ClusterSituation, m: &MemberFacts) -> Duration {
 
 /// The time of a Pod in which etcd has not started.
 pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Duration {
-    let node_wait = trial_pod::next_node_wait(s, m);
+    // An injected container may come from a new label, and then stops every member until one tries the old labels.
+    let node_wait =
+        if pod.awaits_injected.is_some() { Duration::ZERO } else { trial_pod::next_node_wait(s, m) };
     let time = match is_hurried(s, m) && !pod.is_blocked() {
         true if is_slow_with_any_revision(s, m, pod) => s.cluster.pending_timeout,
         true => for_slow_pod(s, m).max(node_wait),

@@ -620,8 +620,8 @@ mod slow {
     #[test]
     fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
         let outages = [
-            466, 919, 1_772, 4_019, 4_097, 4_286, 5_536, 5_625, 7_002, 7_697, 9_954, 11_933, 12_394, 12_633,
-            12_828, 13_765,
+            466, 919, 1_265, 1_772, 4_019, 4_097, 4_286, 5_536, 5_625, 7_002, 7_697, 9_954, 11_933, 12_394,
+            12_633, 12_828, 13_765,
         ]
         .map(|offset| OUTAGES.start + offset);
         let edits = [
