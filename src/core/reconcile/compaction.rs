@@ -97,8 +97,8 @@ pub struct Compactor {
     freed: u64,
     /// The bytes in use that the present round aims at.
     goal: Option<u64>,
-    /// The bytes in use before the present round's last step.
-    before_step: Option<u64>,
+    /// Whether the present round has compacted anything.
+    has_stepped: bool,
     heap: Heap,
     snapshot: SnapshotGrowth,
     pending: Option<Pending>,
@@ -263,7 +263,7 @@ impl Compactor {
             }
             return None;
         }
-        self.before_step.take_if(|_| self.goal.is_none());
+        self.has_stepped &= self.goal.is_some();
         let goal = *self.goal.get_or_insert(threshold.min(quota / 5 * 4) / 4 * 3);
         // Watchers may still be reading the newest writes.
         let kept = if sample.is_full { 0 } else { quota.saturating_sub(in_use) / 4 };
@@ -277,7 +277,7 @@ impl Compactor {
             if sample.is_full { limits.curable } else { threshold.midpoint(quota).min(quota - lead) };
         let cannot_wait = in_use > critical && !sample.is_full;
         // The last step has met live keys where the estimate had history, and the writes leave no time for another error.
-        let loses_race = cannot_wait && self.before_step.is_some_and(|before| in_use > before);
+        let loses_race = cannot_wait && self.has_stepped && in_use + lead > quota;
         let wanted =
             if loses_race { newest } else { self.history.revision_freeing(in_use - goal).min(newest) };
         if wanted <= self.history.compacted() {
@@ -299,7 +299,6 @@ impl Compactor {
         }
         let is_unmeasurable = limits.has_snapshot && !sample.is_full;
         let ends_round = revision == newest || is_unmeasurable;
-        self.before_step = Some(in_use);
         self.pending = Some(Pending { revision, ends_round, is_for_heap: false });
         Some(CompactionStep::Compact(revision))
     }
@@ -344,7 +343,6 @@ impl Compactor {
                 self.backoff.get_or_insert_with(|| Backoff::new(Duration::from_millis(200), RESYNC_INTERVAL));
             self.not_before = now + backoff.failed(now);
             self.failing_since.get_or_insert(now);
-            self.before_step = None;
             return;
         };
         (self.backoff, self.failing_since) = (None, None);
@@ -353,6 +351,7 @@ impl Compactor {
         }
         self.record(status, false, now);
         self.compacted = revision;
+        self.has_stepped |= *is_new && !is_for_heap;
         if *is_new {
             self.history.compact(revision);
         } else {

@@ -278,13 +278,21 @@ fn a_survivor_that_was_left_behind_before_has_no_pod_until_the_others_are_fenced
 }
 
 #[test]
+fn a_request_for_a_dormant_member_waits_for_its_start_unless_the_cluster_is_scaled_to_zero() {
+    let mut s = asked("m0 force");
+    s.members[0].member.dormant = true;
+    assert_eq!((recorded(&s), report(&s).record.refused_recovery), (None, None));
+    s.cluster.replicas = 0;
+    assert!(refusal(&s).contains("scaled to zero"));
+}
+
+#[test]
 fn nobody_goes_on_with_data_that_is_lost_or_was_never_whole() {
     type Change = fn(&mut MemberFacts);
-    let change: [(&str, Change); 5] = [
+    let change: [(&str, Change); 4] = [
         ("is lost", |m| m.pvc = Presence::Absent),
         ("is lost", |m| m.pvc = Presence::Present(PvcView { uid: "another".into(), ..pvc(0) })),
         ("memory", |m| m.member.memory = true),
-        ("scaled to zero", |m| m.member.dormant = true),
         ("is not a voter", |m| {
             m.member.recorded.is_voter = false;
             m.probe = learns(0);

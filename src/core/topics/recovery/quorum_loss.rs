@@ -364,6 +364,10 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
             all.join(" ")
         ));
     };
+    // An adopted or resumed member is about to start.
+    if m.member.dormant && s.cluster.replicas > 0 {
+        return RecoveryCheck::NotYet;
+    }
     // Count listed members, not known voters: a promotion may have been the last thing that the quorum committed. An adopted
     // volume may know of members that nothing else records.
     let alone =
