@@ -92,7 +92,7 @@ tests:
   migrate::charts::apisix_keeps_its_user_on_volumes_that_no_other_user_can_read: [QuotaExceedsStorage]
   migrate::charts::kamaji_etcd_moves_in_with_mtls_and_authentication: [QuotaExceedsStorage]
   migrate::charts::milvus_leaves_its_pod_addresses_and_a_schedule_runs_meanwhile: [QuotaExceedsStorage]
-  migrate::slow::the_default_of_the_bitnami_chart_is_migrated_under_load_and_turns_tls_on: [PasswordsUnencrypted, PeersUnverified]
+  migrate::slow::the_default_of_the_bitnami_chart_is_migrated_under_load_and_turns_tls_on: [PasswordsUnencrypted, PeersUnverified, QuotaExceedsStorage]
   "network_partition::": [member-down]
   network_partition::an_operator_that_alone_reaches_no_member_ends_no_pod_and_rolls_one_by_one_once_it_does: [OperatorCutOff, WalExceedsStorage]
   network_partition::slow::an_operator_cut_off_from_three_clusters_for_minutes_ends_no_pod: [OperatorCutOff, WalExceedsStorage]

@@ -284,7 +284,7 @@ mod slow {
             settled(&scene, "db", 3).await;
         }
         scene.edit("db", json!({"spec": {"tls": {"client": {"selfSigned": {}}}}})).await;
-        wait_condition_within(&scene, "db", [PROGRESSING, "False", "AwaitingClients", ""], 2 * LIMIT).await;
+        wait_condition_within(&scene, "db", [PROGRESSING, "False", "AwaitingClients", ""], LIMIT).await;
         println!("{} writes, and {failures} failures in a row during the migration", writer.count());
         writer.finish(&scene).await;
         let moved = json!({"metadata": {"annotations": {labels::CLIENTS_USE: "tls"}}, "spec": {"auth": {"allowPlaintext": null}}});
