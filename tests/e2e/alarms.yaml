@@ -214,7 +214,7 @@ tests:
   "slow::evacuation::": [PodUnschedulable]
   "slow::fields::": [outage, crash, InvalidSpec, RolledBack, ObjectRefused, PodUnschedulable, ImagePullFailed, StorageChangeRefused, VolumeCannotGrow, QuotaExceedsStorage, WalExceedsStorage]
   slow::jwt::a_restart_waits_for_the_key_and_a_lost_quorum_is_recovered_after_the_tokens_have_expired: [recovery, PasswordsUnencrypted]
-  "slow::kube_apiserver::": [crash]
+  "slow::kube_apiserver::": [lost-data, FormerCATrusted, WalExceedsStorage]
   slow::lost_secrets::the_quorum_returns_with_a_new_ca_and_the_old_data: [outage, CertificatesHeldBack, CertificatesReplaced]
   slow::operation_failpoints::a_snapshot_is_taken_once_although_the_store_is_killed_and_the_operator_ends_at_each_step: [SnapshotRetried]
   slow::operation_failpoints::every_member_is_defragmented_and_kept_although_one_is_killed: [crash]
