@@ -43,10 +43,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     if m.receiving || has_come_back(s, m) {
         return RestartMethod::Later;
     }
-    // A Pod that has served will probably serve again. The quorum may need it, and the next Pod may not start.
-    let is_needed =
-        || m.has_served() && s.is_voter(m) && !s.has_quorum() && m.state < BackOff && !runs_elsewhere(s, m);
-    if is_out(m) && !is_needed() {
+    if is_out(m) && !is_needed(s, m) {
         return RestartMethod::Unguarded;
     }
     let voters = s.list.list().map_or_else(|| s.voters().count(), |list| list.voters().count());
@@ -77,6 +74,11 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     } else {
         RestartMethod::AwaitPdb
     }
+}
+
+/// Whether the quorum may need the member's present Pod. A Pod that has served will probably serve again, and the next may not start.
+pub(crate) fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    m.has_served() && s.is_voter(m) && !s.has_quorum() && m.state < BackOff && !runs_elsewhere(s, m)
 }
 
 /// Replaces the Pod that the permit names, and clears the permit once a new Pod serves.

@@ -18,6 +18,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
     state::MemberState,
+    topics::resources::restart,
 };
 
 /// One member as the policy sees it, and what its update would be.
@@ -184,7 +185,9 @@ fn is_out_of_service(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 fn state(s: &ClusterSituation, m: &MemberFacts) -> State {
     let has_failed = counts_as_failed(s, m);
-    if is_out_of_service(s, m) {
+    // A member that keeps its Pod for the quorum does not try its revision, so it must not take the others' turn.
+    let is_kept = m.awaits_restart() && is_up(m) && restart::is_needed(s, m);
+    if is_out_of_service(s, m) && !is_kept {
         return match m.state {
             MemberState::Lost => State::Lost,
             _ if has_failed => State::Failed(symptom(m)),
