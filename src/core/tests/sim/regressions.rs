@@ -615,7 +615,7 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
 /// The schedules that have found a fault, and that no short script reaches.
 mod slow {
     use super::*;
-    use crate::sim::{history::HISTORY, nodes::NODES, outages::OUTAGES, slow::SLOW};
+    use crate::sim::{history::HISTORY, nodes::NODES, outages::OUTAGES, slow::SLOW, tls_transitions};
 
     #[test]
     fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
@@ -634,7 +634,7 @@ mod slow {
             17_594, 17_759, 18_183, 18_859,
         ]
         .map(|offset| SLOW.start + offset);
-        let others = [HISTORY.start + 551, NODES.start + 1_247];
+        let others = [HISTORY.start + 551, NODES.start + 1_247, tls_transitions::FIRST + 203];
         for seed in outages.into_iter().chain(edits).chain(slow).chain(others) {
             if let Some(message) = schedule::run(seed, None).violation {
                 run::fail(seed, &message);

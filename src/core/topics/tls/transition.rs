@@ -258,7 +258,9 @@ fn held(s: &ClusterSituation, port: Port) -> Option<TlsHold<'_>> {
 /// URLs too.
 pub(crate) fn update_urls(s: &MemberSituation) -> Option<MemberDecision> {
     let url = &s.facts.member.peer_url;
-    let due = s.facts.member.stays() && !s.list.at(url)?.has_schemes_of(url);
+    // The only member leaves after its successor has joined, which [`await_listed_url`] holds back.
+    let is_needed = s.facts.member.stays() || s.list.list()?.members.len() == 1;
+    let due = is_needed && !s.list.at(url)?.has_schemes_of(url);
     due.then(|| MemberDecision::Ask(Change::Update { peer_url: url.clone() }))
 }
 
