@@ -132,6 +132,11 @@ pub(crate) fn up_with<'a>(
     others.filter(move |other| has_settings(other, blueprint) && is_up(other) && is_up_to_date(other))
 }
 
+/// Whether the quorum may need the member's present Pod. A Pod that has served will probably serve again, and the next may not start.
+pub(crate) fn is_needed_for_quorum(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    m.has_served() && s.is_voter(m) && !s.has_quorum() && m.state < BackOff && !runs_elsewhere(s, m)
+}
+
 /// Whether etcd is up with this member's settings in another member's Pod.
 pub(crate) fn runs_elsewhere(s: &ClusterSituation, m: &MemberFacts) -> bool {
     up_with(s, m, &m.member.blueprint).next().is_some()

@@ -7,9 +7,8 @@ use crate::{
     guard::Change,
     health::{awaits_growth, awaits_successor, is_on_probation, is_young, unready_sidecar},
     reason::Reason,
-    running::{awaits_restarted, has_come_back, is_out, predates_spec, runs_elsewhere},
+    running::{awaits_restarted, has_come_back, is_needed_for_quorum, is_out, predates_spec},
     situation::{ClusterSituation, MemberFacts, MemberSituation, RestartMethod},
-    state::MemberState::BackOff,
     topics::resources::{dry_run, pdb},
 };
 
@@ -43,7 +42,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     if m.receiving || has_come_back(s, m) {
         return RestartMethod::Later;
     }
-    if is_out(m) && !is_needed(s, m) {
+    if is_out(m) && !is_needed_for_quorum(s, m) {
         return RestartMethod::Unguarded;
     }
     let voters = s.list.list().map_or_else(|| s.voters().count(), |list| list.voters().count());
@@ -74,11 +73,6 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     } else {
         RestartMethod::AwaitPdb
     }
-}
-
-/// Whether the quorum may need the member's present Pod. A Pod that has served will probably serve again, and the next may not start.
-pub(crate) fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    m.has_served() && s.is_voter(m) && !s.has_quorum() && m.state < BackOff && !runs_elsewhere(s, m)
 }
 
 /// Replaces the Pod that the permit names, and clears the permit once a new Pod serves.

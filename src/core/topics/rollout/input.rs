@@ -14,11 +14,10 @@ use crate::{
     health::{self, Direction, Unhealthy},
     reason::Reason,
     record::Awaits,
-    running::{STUCK, has_come_back, has_outdated_pod, is_out, is_up, must_run},
+    running::{STUCK, has_come_back, has_outdated_pod, is_needed_for_quorum, is_out, is_up, must_run},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
     state::MemberState,
-    topics::resources::restart,
 };
 
 /// One member as the policy sees it, and what its update would be.
@@ -186,7 +185,7 @@ fn is_out_of_service(s: &ClusterSituation, m: &MemberFacts) -> bool {
 fn state(s: &ClusterSituation, m: &MemberFacts) -> State {
     let has_failed = counts_as_failed(s, m);
     // A member that keeps its Pod for the quorum does not try its revision, so it must not take the others' turn.
-    let is_kept = m.awaits_restart() && is_up(m) && restart::is_needed(s, m);
+    let is_kept = m.awaits_restart() && is_up(m) && is_needed_for_quorum(s, m);
     if is_out_of_service(s, m) && !is_kept {
         return match m.state {
             MemberState::Lost => State::Lost,
