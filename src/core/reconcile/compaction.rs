@@ -176,7 +176,10 @@ impl Compactor {
                 let millis = u64::try_from(now.since(last.at).as_millis()).unwrap_or(u64::MAX);
                 // A sample between two commits shows no growth.
                 let recent = if millis < 1_000 { self.rate / 2 } else { 0 };
-                self.rate = recent.max(measured.unwrap_or(0).saturating_mul(1_000) / millis.max(100));
+                // Clients go on writing during a compaction, which hides their rate.
+                if shows_growth {
+                    self.rate = recent.max(measured.unwrap_or(0).saturating_mul(1_000) / millis.max(100));
+                }
                 let revisions = sample.revision.saturating_sub(last.revision);
                 measured.unwrap_or_else(|| self.history.bytes_of_next(revisions).min(sample.in_use))
             }
@@ -287,7 +290,7 @@ impl Compactor {
         if now >= self.ask_after && !cannot_wait {
             return self.ask_recorders();
         }
-        let mut revision = wanted.min(self.recorders_allow(limits));
+        let mut revision = if loses_race { wanted } else { wanted.min(self.recorders_allow(limits)) };
         if in_use > critical {
             let margin = if sample.is_full { 0 } else { quota / 20 };
             revision = revision.max(self.history.revision_freeing(in_use - critical + margin).min(wanted));
@@ -343,6 +346,8 @@ impl Compactor {
                 self.backoff.get_or_insert_with(|| Backoff::new(Duration::from_millis(200), RESYNC_INTERVAL));
             self.not_before = now + backoff.failed(now);
             self.failing_since.get_or_insert(now);
+            // etcd may have compacted anyway, so the heap is measured before the next attempt.
+            self.heap.record_change(u64::MAX);
             return;
         };
         (self.backoff, self.failing_since) = (None, None);

@@ -11,8 +11,8 @@ use crate::{
 /// Bytes of heap for one byte of the database, at most. A new key of 7 bytes with a value of one byte takes 59 bytes in the
 /// database and 190 in the heap, which doubles between two garbage collections. See `docs/adr/0018-compact-near-the-quota.md`.
 pub(super) const HEAP_PER_BYTE: u64 = 7;
-/// Bytes of heap for one live key, at least. Its index entry takes 140 bytes beside the key itself, and the heap doubles.
-const HEAP_PER_KEY: u64 = 280;
+/// Bytes of heap for one live key, at least. Its index entry takes 140 bytes, the key itself 8 or more, and the heap doubles.
+const HEAP_PER_KEY: u64 = 2 * (140 + 8);
 /// Bytes of the heap of an empty etcd.
 const EMPTY_HEAP: u64 = 9 * MIB;
 
