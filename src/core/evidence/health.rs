@@ -152,12 +152,21 @@ pub(crate) fn broken_before(s: &ClusterSituation) -> Vec<BrokenLink> {
     if s.has_quorum() { s.cluster.recorded.broken_links.clone() } else { all.collect() }
 }
 
-/// The links that broke between two members with the last good settings, or while their ends kept their settings.
+/// The links that broke while their ends kept their settings. Also those from a member with the last good settings, if the other end
+/// has them too, or the member's certificate is the cause.
 pub(crate) fn broken_anyway(s: &ClusterSituation, good: &LastGood) -> Vec<BrokenLink> {
     until_confirmed(s, &good.broken_links, |link| {
+        let clears_callee = || runs_with(link.to, good) || has_rejected_certificate(s, link.from);
         link.is_down_for(LINK_TIMEOUT)
-            && (link.has_worked() || (runs_with(link.from, good) && runs_with(link.to, good)))
+            && (link.has_worked() || (runs_with(link.from, good) && clears_callee()))
     })
+}
+
+/// Whether the member still presents a certificate that its peers have rejected.
+fn has_rejected_certificate(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let mounted = s.cluster.tls.peer.as_ref().zip(m.member.blueprint.tls.peer.as_ref());
+    let Some(copy) = mounted.and_then(|(view, name)| view.copy(name)) else { return false };
+    s.cluster.recorded.rejected.iter().any(|rejected| rejected.by_peers && rejected.id == copy.id)
 }
 
 /// Why a member is not healthy.

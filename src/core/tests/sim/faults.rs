@@ -5,6 +5,7 @@ use std::sync::Arc;
 use etcd_operator_core::{
     ids::MemberId,
     lost::MANY_RESTARTS,
+    record::Awaits,
     spec::RefusedField,
     view::{ObjectState, PdbState, PodFailure, PvcView, Restore},
 };
@@ -532,8 +533,9 @@ impl World {
             let rollback = c.view.recorded.last_good.as_ref().and_then(|good| good.rollback.as_ref());
             // The operator needs a minute to see that this member fails with the last good spec too.
             let is_cursed = |name| self.server.pvcs.iter().any(|v| v.cursed && name_of(v.m) == name);
-            // With three voters the operator tries again by itself.
-            c.view.replicas < 3
+            // With three voters the operator tries again by itself, once.
+            let retry = c.view.recorded.last_good.as_ref().and_then(|good| good.retry);
+            (c.view.replicas < 3 || retry.is_some_and(|retry| retry.awaits == Some(Awaits::Request)))
                 && rollback.is_some_and(|r| r.generation == c.view.generation && !is_cursed(r.member.clone()))
         };
         if self.server.cluster.as_deref().is_some_and(rollback) {

@@ -615,7 +615,9 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
 /// The schedules that have found a fault, and that no short script reaches.
 mod slow {
     use super::*;
-    use crate::sim::{history::HISTORY, nodes::NODES, outages::OUTAGES, slow::SLOW, tls_transitions};
+    use crate::sim::{
+        history::HISTORY, nodes::NODES, outages::OUTAGES, rotations::ROTATIONS, slow::SLOW, tls_transitions,
+    };
 
     #[test]
     fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
@@ -634,8 +636,9 @@ mod slow {
             17_594, 17_759, 18_183, 18_859,
         ]
         .map(|offset| SLOW.start + offset);
-        let others = [HISTORY.start + 551, NODES.start + 1_247, tls_transitions::FIRST + 203];
-        for seed in outages.into_iter().chain(edits).chain(slow).chain(others) {
+        let history = [551, 946, 1_031, 1_928, 2_830, 2_864].map(|offset| HISTORY.start + offset);
+        let others = [NODES.start + 1_247, ROTATIONS.start + 4_353, tls_transitions::FIRST + 203];
+        for seed in outages.into_iter().chain(edits).chain(slow).chain(history).chain(others) {
             if let Some(message) = schedule::run(seed, None).violation {
                 run::fail(seed, &message);
             }

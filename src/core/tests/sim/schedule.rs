@@ -561,7 +561,8 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
     }
     if must {
         let unfinished = w.unfinished();
-        w.violated(|| format!("no rest after {rounds} fair rounds: {unfinished:?}"));
+        let status = w.operator.as_mut().and_then(|op| op.status(w.now));
+        w.violated(|| format!("no rest after {rounds} fair rounds: {unfinished:?}. {status:?}"));
     }
     None
 }
