@@ -18,7 +18,7 @@ use crate::{
     cluster::RESYNC_INTERVAL,
     etcd::{Alarm, Compacted, MemberStatus},
     history::{Compaction, HeapUsage, History},
-    ids::{ClusterId, MemberId},
+    ids::MemberId,
     time::Time,
     topics::{maintenance::compaction::Limits, rollout::budget::is_near},
 };
@@ -60,7 +60,6 @@ pub enum CompactionStep {
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     at: Time,
-    cluster: ClusterId,
     member: MemberId,
     index: u64,
     revision: u64,
@@ -117,6 +116,8 @@ impl Compactor {
     pub fn reconciled(&mut self, limits: Option<Limits>, probed: Option<&MemberStatus>, now: Time) {
         if limits.is_none() {
             *self = Self { compacted: self.compacted, ..Self::default() };
+        } else if limits.zip(self.limits).is_some_and(|(new, old)| new.cluster != old.cluster) {
+            *self = Self::default();
         }
         // A round's goal is a share of these sizes.
         let sizes = |limits: Option<Limits>| limits.map(|limits| (limits.quota, limits.curable));
@@ -143,6 +144,10 @@ impl Compactor {
 
     /// Records a member's Status. While a compaction runs, the size says nothing.
     pub fn sampled(&mut self, status: &MemberStatus, now: Time) {
+        // Another cluster's Pod may have taken over the address.
+        if self.limits.is_none_or(|limits| limits.cluster != status.cluster_id) {
+            return;
+        }
         let has_shrunk = self.sample.is_some_and(|last| status.db_size < last.file);
         self.peak = status.db_size_in_use.max(if has_shrunk { 0 } else { self.peak });
         let is_late = |last: Sample| last.member == status.member_id && status.applied_index < last.index;
@@ -156,7 +161,6 @@ impl Compactor {
         let Some(limits) = self.limits else { return };
         let sample = Sample {
             at: now,
-            cluster: status.cluster_id,
             member: status.member_id,
             index: status.applied_index,
             revision: status.revision,
@@ -164,9 +168,6 @@ impl Compactor {
             in_use: status.db_size_in_use,
             is_full: status.has_alarm(Alarm::NoSpace),
         };
-        if self.sample.is_some_and(|last| last.cluster != sample.cluster) {
-            *self = Self { limits: self.limits, ..Self::default() };
-        }
         let shrunk = self.sample.map_or(0, |last| last.in_use.saturating_sub(sample.in_use));
         let grown = match self.sample.replace(sample) {
             None => sample.in_use,

@@ -6,6 +6,7 @@ use etcd_operator_core::{
     disk::{MIB, ROOMY_VOLUME},
     etcd::{Compacted, MemberStatus, Probe},
     history::{Compaction, HeapUsage},
+    ids::ClusterId,
     memory::idle::to_monitor,
     reason::Reason,
     reconcile::{CompactionStep, Compactor, Recorded},
@@ -21,8 +22,14 @@ use etcd_operator_core::{
 use crate::{fixtures::*, steps::*};
 
 const QUOTA: u64 = 204 * MIB;
-const LIMITS: Limits =
-    Limits { quota: QUOTA, heap: None, curable: QUOTA / 10 * 9, compacted: 0, has_snapshot: false };
+const LIMITS: Limits = Limits {
+    cluster: CLUSTER,
+    quota: QUOTA,
+    heap: None,
+    curable: QUOTA / 10 * 9,
+    compacted: 0,
+    has_snapshot: false,
+};
 
 /// The heap that a memory limit of 256Mi leaves.
 const HEAP: u64 = 224 * MIB;
@@ -202,6 +209,14 @@ fn no_history_is_deleted_while_there_is_room() {
         db.sample();
         assert_eq!(db.compacted, 0);
     }
+}
+
+#[test]
+fn the_database_of_another_cluster_causes_no_compaction() {
+    let mut db = Database::with_live(0);
+    db.unseen(95, QUOTA / 100);
+    db.compactor.sampled(&MemberStatus { cluster_id: ClusterId(99), ..db.status() }, db.now);
+    assert_eq!(db.compactor.next(db.now), None);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use etcd_operator_core::{
 use super::{
     calls::ApiCall,
     etcd::{Listed, NEIGHBOUR, Process},
-    kube::{CLIENT, CRASHES, ClusterObj, M, PdbObj, PodObj, PvcObj, name_of, pvc_view},
+    kube::{CLIENT, CRASHES, ClusterObj, M, MemberObj, PdbObj, PodObj, PvcObj, name_of, pvc_view},
     mutants::Mutant,
     world::{CutOff, World},
 };
@@ -583,16 +583,17 @@ impl World {
         // A member that is adopted from a bare volume gets the newest spec without a permit.
         let has_target =
             |m: M| self.server.pod(m).is_some_and(|p| Some(&p.made_from) == self.server.revision().as_ref());
-        let unexplained = self
-            .server
-            .members
-            .iter()
-            .filter(|o| o.view.stays() && (o.view.permit.is_some() || (o.view.adopted && has_target(o.m))))
-            .map(|o| o.m)
-            .find(|m| {
-                self.server.pvc(*m).is_some_and(|v| v.cursed)
-                    && self.server.pod(*m).is_some_and(|p| first(p) && p.view.restarts > MANY_RESTARTS)
-            });
+        // With OnDelete, no other Pod gets a member's spec by itself.
+        let on_delete = self.server.cluster.as_ref().is_some_and(|c| !c.view.is_rolling_update);
+        let is_unexplained = |o: &&Arc<MemberObj>| {
+            let has_new_spec = on_delete || o.view.permit.is_some() || (o.view.adopted && has_target(o.m));
+            let is_unproved = |p: &PodObj| first(p) || (on_delete && p.made_from.pod != o.view.blueprint.pod);
+            o.view.stays()
+                && has_new_spec
+                && self.server.pvc(o.m).is_some_and(|v| v.cursed)
+                && self.server.pod(o.m).is_some_and(|p| is_unproved(p) && p.view.restarts > MANY_RESTARTS)
+        };
+        let unexplained = self.server.members.iter().find(is_unexplained).map(|o| o.m);
         if let Some(m) = unexplained.filter(|_| self.recoverable()) {
             self.log(|| {
                 format!("person: deletes EtcdMember m{m}, whose volume is at fault and not its new spec")

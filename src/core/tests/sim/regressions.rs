@@ -636,7 +636,7 @@ mod slow {
             17_594, 17_759, 18_183, 18_859,
         ]
         .map(|offset| SLOW.start + offset);
-        let history = [551, 946, 1_031, 1_928, 2_830, 2_864].map(|offset| HISTORY.start + offset);
+        let history = [551, 946, 1_031, 1_928, 2_830, 2_864, 11_319].map(|offset| HISTORY.start + offset);
         let others = [NODES.start + 1_247, ROTATIONS.start + 4_353, tls_transitions::FIRST + 203];
         for seed in outages.into_iter().chain(edits).chain(slow).chain(history).chain(others) {
             if let Some(message) = schedule::run(seed, None).violation {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::{
     disk::{self, MIB},
     etcd::Alarm,
+    ids::ClusterId,
     situation::{ClusterSituation, MemberFacts},
     topics::{
         recovery::{quorum_loss, restore_in_place},
@@ -42,6 +43,8 @@ impl Budget {
 /// What a compaction must achieve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
+    /// The cluster whose databases count.
+    pub cluster: ClusterId,
     /// The size in bytes that no database is to reach.
     pub quota: u64,
     /// The size in bytes that no member's heap is to reach. None without a memory limit.
@@ -65,11 +68,12 @@ impl Limits {
 /// it. No halt stops a compaction, because clients go on writing, and the call verifies the cluster ID and the member ID.
 pub fn limits(s: &ClusterSituation) -> Option<Limits> {
     let replaces_data = quorum_loss::active(s).is_some() || restore_in_place::is_fencing(s);
-    if s.cluster.never_compacts || !s.is_formed() || replaces_data || s.has_alarm(Alarm::Corrupt) {
+    if s.cluster.never_compacts || replaces_data || s.has_alarm(Alarm::Corrupt) {
         return None;
     }
     let members = || s.members.iter().filter(|m| !s.is_left_behind(&m.member.name));
     Some(Limits {
+        cluster: s.cluster.recorded.cluster_id?,
         quota: members().map(|m| largest_size(s, m)).min()?,
         heap: members().filter_map(|m| largest_heap(s, m)).min(),
         curable: members().map(curable).min()?,
@@ -95,15 +99,18 @@ fn largest_size(s: &ClusterSituation, m: &MemberFacts) -> u64 {
 /// a Pod has it, because etcd loads its index at the start. A member that does not answer can apply no compaction.
 fn memory(s: &ClusterSituation, m: &MemberFacts) -> Option<u64> {
     let present = m.pod.present().and_then(|pod| pod.memory_limit).filter(|_| m.probe.status().is_some());
-    // A new member gets the spec outside the window too.
-    let has_spec =
-        s.members.iter().chain(&s.waiting).any(|m| m.member.blueprint.pod == s.cluster.blueprint.pod);
-    let waits = s.cluster.paused || (s.is_outside_window() && !has_spec) || !s.cluster.refused.is_empty();
-    let next = s.cluster.memory_limit.filter(|_| !waits && s.rollback().is_none());
+    let next = s.cluster.memory_limit.filter(|_| may_get_spec(s));
     let wal = if m.member.memory { m.member.blueprint.wal_bytes().saturating_add(disk::UNPURGED) } else { 0 };
     let left =
         present.into_iter().chain(next).map(|limit| limit.saturating_sub(BESIDE_HEAP).saturating_sub(wal));
     left.filter(|left| *left >= SMALLEST_HEAP).min()
+}
+
+/// Whether a Pod may get the spec at any moment. A new member gets it outside the window too.
+fn may_get_spec(s: &ClusterSituation) -> bool {
+    let has_spec = |m: &MemberFacts| m.member.blueprint.pod == s.cluster.blueprint.pod;
+    let is_due = !s.is_outside_window() || s.members.iter().chain(&s.waiting).any(has_spec);
+    is_due && !s.cluster.paused && s.cluster.refused.is_empty() && s.rollback().is_none()
 }
 
 /// The kernel reclaims the pages of a mapped file, but not those of a tmpfs.
