@@ -11,6 +11,7 @@ use etcd_operator_core::{
     api::{ActionResult, ApiFailure},
     record::{Phase, RestoreStage},
     time::{Time, timeouts},
+    view::JoinInstruction,
 };
 
 use super::{
@@ -168,7 +169,9 @@ impl World {
     pub(crate) fn check_fence(&mut self, call: &ApiCall) {
         let (ApiCall::CreatePod { m, .. } | ApiCall::CreateRecoveryPod { m, .. }) = call else { return };
         let (name, is_recovery) = (name_of(*m), matches!(call, ApiCall::CreateRecoveryPod { .. }));
-        let is_waiting = self.server.member(*m).is_some_and(|o| o.view.waiting);
+        // Without its EtcdMember, a Pod that waits is never told to start etcd.
+        let waits = matches!(call, ApiCall::CreatePod { instruction: JoinInstruction::Wait, .. });
+        let is_waiting = self.server.member(*m).map_or(waits, |o| o.view.waiting);
         let by_recovery = self.recovery().is_some_and(|r| match r.phase {
             Phase::Fencing | Phase::Cancelled => false,
             Phase::Rewriting => {

@@ -616,7 +616,8 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
 mod slow {
     use super::*;
     use crate::sim::{
-        history::HISTORY, nodes::NODES, outages::OUTAGES, rotations::ROTATIONS, slow::SLOW, tls_transitions,
+        disasters::DISASTERS, history::HISTORY, nodes::NODES, outages::OUTAGES, rotations::ROTATIONS,
+        slow::SLOW, tls_transitions,
     };
 
     #[test]
@@ -637,7 +638,12 @@ mod slow {
         ]
         .map(|offset| SLOW.start + offset);
         let history = [551, 946, 1_031, 1_928, 2_830, 2_864, 11_319].map(|offset| HISTORY.start + offset);
-        let others = [NODES.start + 1_247, ROTATIONS.start + 4_353, tls_transitions::FIRST + 203];
+        let others = [
+            DISASTERS.start + 17_881,
+            NODES.start + 1_247,
+            ROTATIONS.start + 4_353,
+            tls_transitions::FIRST + 203,
+        ];
         for seed in outages.into_iter().chain(edits).chain(slow).chain(history).chain(others) {
             if let Some(message) = schedule::run(seed, None).violation {
                 run::fail(seed, &message);

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     action::{ClusterAction, ClusterDecision, act, delete, unless_held},
     condition::ReasonMessage,
-    etcd::{ListedMember, quorum},
+    etcd::{ListedMember, Probe, quorum},
     former::{AdoptionBlocker, FormerMember, Ownership},
     ids::{ClusterId, MemberName, PeerUrl},
     reason::Reason,
@@ -22,6 +22,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     time::Time,
+    view::PodView,
 };
 
 /// Three objects for each of nine members. Keeps the condition's message short.
@@ -408,9 +409,12 @@ fn newly_adopted(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
     adopted(s).filter(|m| !s.is_formed() || m.is_unconfirmed())
 }
 
-/// Whether members were adopted, and none serves yet.
+/// Whether members were adopted, and none serves yet. Until the operator's first probes, Ready Pods speak for the members.
 pub(crate) fn awaits_quorum(s: &ClusterSituation) -> bool {
-    newly_adopted(s).next().is_some() && s.serving() == 0
+    let is_ready = |m: &MemberFacts| {
+        matches!(m.probe, Probe::Unknown { .. }) && m.pod.present().is_some_and(PodView::is_ready_voter)
+    };
+    newly_adopted(s).next().is_some() && s.serving() == 0 && !(s.is_formed() && s.is_quorum(is_ready))
 }
 
 /// The message while no adopted member serves yet.
