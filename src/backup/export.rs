@@ -36,12 +36,13 @@ pub(crate) fn read_target(text: &str) -> Result<Target, Failure> {
 
 /// Makes `file` the snapshot that the agent's source names. Credentials may still be on their way, so their absence is not final.
 #[cfg(target_os = "linux")]
-pub(crate) async fn fetch_source(file: &Path) -> Result<Fetched, Failure> {
+pub(crate) async fn fetch_source(file: &Path) -> Result<(Fetched, Protection), Failure> {
     let (settings, checksum) = (env(), env().optional("SNAPSHOT_CHECKSUM"));
     let source = location::source(settings).map_err(passing)?;
     let fetched = fetch::link_or_fetch(&source, settings, checksum.as_deref(), file).await?;
-    Protection::of_source(&*source, settings).await?.check(&fetched.source, settings)?;
-    Ok(fetched)
+    let protection = Protection::of_source(&*source, settings).await?;
+    protection.check(&fetched.source, settings)?;
+    Ok((fetched, protection))
 }
 
 /// Writes the state at `target` to `file`, and returns what that state is. A second file beside it is used meanwhile.

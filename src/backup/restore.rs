@@ -64,7 +64,7 @@ pub(crate) async fn restore() -> Result<String, Failure> {
 /// is not final.
 async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
     let Some(target) = optional("RESTORE_TARGET") else {
-        return fetch_source(file).await.map(Some);
+        return fetch_source(file).await.map(|(fetched, _)| Some(fetched));
     };
     let target = export::read_target(&target)?;
     let mut catalog = Catalog::for_restore(location::folder(env()).await.map_err(passing)?, env()).await?;

@@ -121,9 +121,8 @@ impl Extract {
                 (catalog.uri(), plan.revision, Some(fetched))
             }
             Source::Snapshot => {
-                let fetched = export::fetch_source(&database).await?;
-                let location = location::source(env())?;
-                protection = Protection::of_source(&*location, env()).await?;
+                let fetched;
+                (fetched, protection) = export::fetch_source(&database).await?;
                 (fetched.source.clone(), None, Some(fetched))
             }
             Source::PrefixFile(location) => {

@@ -99,23 +99,23 @@ pub(crate) fn is_drained(s: &ClusterSituation, m: &MemberFacts) -> bool {
 pub(crate) fn is_set_up(s: &ClusterSituation, m: &MemberFacts) -> bool {
     m.member.stays()
         && m.pod.present().is_some_and(|pod| pod.ip.is_some() && pod.trouble.is_none() && !pod.deleting)
-        && node(s, m).is_some_and(|node| !node.down && !node.unschedulable)
+        && node(s, m).is_some_and(NodeView::takes_pods)
 }
 
 /// Whether this drained voter is to be replaced now: a node is there for a new member, and no other voter would keep that member from
 /// joining. The quorum loses nothing, because the voter is down.
 pub(crate) fn is_evacuated(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    if !is_drained(s, m) || !matches!(m.trouble(), Some(PodFailure::Unschedulable(_))) {
+        return false;
+    }
     // A member that has not waited gets its Pod only as a learner, and etcd adds none while a voter is down.
     let awaits_add =
         |new: &MemberFacts| new.member.stays() && !s.is_listed(new) && new.pod.present().is_none();
-    let usable = s.nodes.of_members.values().filter(|node| !node.down && !node.unschedulable);
+    let usable = s.nodes.of_members.values().filter(|node| node.takes_pods());
     let taken: BTreeSet<&String> = usable.map(|node| &node.name).collect();
     let has_place = s.waiting.iter().chain(&s.members).any(|new| !s.is_voter(new) && is_set_up(s, new))
         || (s.nodes.usable_nodes > taken.len() && s.members.iter().any(awaits_add));
-    is_drained(s, m)
-        && matches!(m.trouble(), Some(PodFailure::Unschedulable(_)))
-        && has_place
-        && s.voters().all(|other| other.probe.serves() || is_drained(s, other))
+    has_place && s.voters().all(|other| other.probe.serves() || is_drained(s, other))
 }
 
 /// Whether a successor is to be prepared for this member now.

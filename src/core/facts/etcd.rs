@@ -106,9 +106,13 @@ impl PeerUrl {
 
     /// Whether both have a URL in common.
     pub fn meets(&self, other: &PeerUrl) -> bool {
-        // Fast path: every decision compares all members with each other, and most URLs have the same length.
-        self == other
-            || (self.0.len() != other.0.len() && self.each().any(|one| other.each().any(|url| url == one)))
+        // Every decision compares all members with each other, and splitting is slow. There are two schemes at most.
+        let has = |both: &str, one: &str| {
+            let is_first = || both.strip_prefix(one).is_some_and(|rest| rest.starts_with(','));
+            let is_last = || both.strip_suffix(one).is_some_and(|rest| rest.ends_with(','));
+            both.len() > one.len() && (is_first() || is_last())
+        };
+        self == other || has(&self.0, &other.0) || has(&other.0, &self.0)
     }
 
     /// The entries of `--initial-cluster` for the member with this name.

@@ -51,6 +51,13 @@ pub struct NodeView {
     pub deleted: bool,
 }
 
+impl NodeView {
+    /// Whether a new Pod can run on it.
+    pub(crate) fn takes_pods(&self) -> bool {
+        !self.down && !self.unschedulable
+    }
+}
+
 /// What the scheduler must know about a member that replaces others.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Successor {
