@@ -146,6 +146,7 @@ fn facts(n: u64) -> MemberFacts {
         is_recovery: false,
         has_rewritten: false,
         revision_not_raised: None,
+        has_damaged_wal: false,
         restoring_since: None,
         last_exit: None,
         made_from: 1,

@@ -198,6 +198,10 @@ pub struct LastGoodStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackStatus>,
 
+    /// The rollback that the present retry has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumed: Option<RollbackStatus>,
+
     /// What the next attempt with the spec waits for. Absent beside a rollback that an earlier release recorded, which is
     /// retried only in an outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -484,6 +488,10 @@ pub struct RecoveryStatus {
     /// restart all clients that watch, or they may miss writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision_not_raised: Option<String>,
+
+    /// Whether the survivor's volume has a damaged WAL in member/wal.damaged. The recovered data may lack writes that only that WAL had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub damaged_wal: bool,
 
     /// When the request was accepted.
     pub begun: Time,

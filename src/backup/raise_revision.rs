@@ -38,8 +38,13 @@ use crate::{
 /// How long an etcd that is ready may take for its snapshot, and to shut down. It needs milliseconds for each.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns the new revision. `command` is etcd with `--force-new-cluster`, listening on loopback only.
-pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
+pub(crate) struct Raised {
+    pub(crate) revision: u64,
+    pub(crate) has_damaged_wal: bool,
+}
+
+/// `command` is etcd with `--force-new-cluster`, listening on loopback only.
+pub(crate) async fn raise(command: &[String]) -> Result<Raised, Failure> {
     let flag = |name: &str| command.iter().rev().find_map(|word| word.strip_prefix(name));
     let port = flag("--listen-metrics-urls=").and_then(|url| url.rsplit(':').next()?.parse::<u16>().ok());
     let (Some(data), Some(port)) = (flag("--data-dir="), port) else {
@@ -73,7 +78,7 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
         let revision = revision::raise(&database, version)?;
         raft_index::raise(&member, applied, raft_index::next(raft_index::applied(&database)?, revision))?;
         raft_index::remove_replaced_wal(&member)?;
-        Ok(revision)
+        Ok(Raised { revision, has_damaged_wal: raft_index::has_damaged_wal(&member)? })
     };
     raised.await.map_err(|error: io::Error| Failure::Transient(error.to_string()))
 }

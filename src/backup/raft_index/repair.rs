@@ -104,6 +104,11 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     }))
 }
 
+/// Whether a repair has kept a WAL, also in an earlier attempt.
+pub(crate) fn has_damaged_wal(member: &Path) -> io::Result<bool> {
+    member.join(DAMAGED_WAL).try_exists()
+}
+
 /// Deletes the old WAL once the database has proved good. The volume may have no room for two WALs.
 pub(crate) fn remove_replaced_wal(member: &Path) -> io::Result<()> {
     unless_absent(fs::remove_dir_all(member.join(REPLACED_WAL))).map(drop)

@@ -28,6 +28,8 @@ pub fn of_restore(what: &str, bytes: u64) -> String {
 
 /// The exit code of a restore that every further attempt would end with too. It is `EX_DATAERR` of sysexits.h.
 pub const UNRESTORABLE: u8 = 65;
+/// The whole message of a recovery's Pod that has succeeded, if the volume has a damaged WAL.
+pub const DAMAGED_WAL: &str = "the volume has a damaged WAL";
 
 /// In the message of a restore whose users are older than its keys.
 pub const OLDER_USERS: &str = "Later changes of users, passwords or roles are missing";

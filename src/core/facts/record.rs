@@ -136,12 +136,14 @@ pub struct LastGood {
     pub retry: Option<Retry>,
     /// Why failed members go back to these settings. None while the rollout goes forward.
     pub rollback: Option<Rollback>,
+    /// The pause that the present retry has ended.
+    pub resumed: Option<Rollback>,
 }
 
 impl LastGood {
     /// Settings with which nothing is known to fail.
     pub fn of(blueprint: Blueprint, replicas: usize) -> Self {
-        Self { blueprint, replicas, broken_links: Vec::new(), retry: None, rollback: None }
+        Self { blueprint, replicas, broken_links: Vec::new(), retry: None, rollback: None, resumed: None }
     }
 }
 
@@ -384,6 +386,8 @@ pub struct Recovery {
     pub left_behind: Vec<MemberName>,
     /// Why the revision is not raised. The recovery waits while this is set, unless its request allows the old revision.
     pub revision_not_raised: Option<String>,
+    /// Whether the survivor's volume has a damaged WAL, which may have writes that the recovered data lacks.
+    pub has_damaged_wal: bool,
     /// When the request was accepted, by the operator's clock.
     pub begun: Time,
     /// When it ended, by the operator's clock.

@@ -7,7 +7,7 @@ use etcd_operator_api::{EtcdCluster, EtcdMember, RecoveryPhase, StorageMedium, c
 use etcd_operator_core::{
     etcd::quorum,
     termination_message::{Cause, cause},
-    topics::recovery::quorum_loss::{ALLOW_OLD_REVISION, allows_old_revision},
+    topics::recovery::quorum_loss::{ALLOW_OLD_REVISION, allows_old_revision, describe_damaged_wal},
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
@@ -77,6 +77,9 @@ pub(super) async fn run(
         Some(End::Done) => {
             annotate(kubernetes, &cluster, labels::RECOVER_FROM, None).await?;
             let recovery = current(kubernetes, &cluster).await?.status_or_default().recovery;
+            if recovery.as_ref().is_some_and(|recovery| recovery.damaged_wal) {
+                screen.say(describe_damaged_wal(&survivor.name))?;
+            }
             if let Some(why) = recovery.and_then(|recovery| recovery.revision_not_raised) {
                 screen.say(format!("The revision was not raised: {why}. Now {RESTART_WATCHERS}"))?;
             }

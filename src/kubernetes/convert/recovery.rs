@@ -3,6 +3,7 @@
 use etcd_operator_api::{RecoveryPhase, RecoveryStatus, RefusedRecovery, names};
 use etcd_operator_core::{
     record::{Phase, Recovery, RefusedRequest},
+    termination_message::DAMAGED_WAL,
     view::{NotRaised, PodFailure},
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -54,6 +55,11 @@ pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
     Some(NotRaised::Blocked(why))
 }
 
+/// Whether the agent in this Pod has reported a damaged WAL.
+pub(super) fn has_damaged_wal(pod: &Pod) -> bool {
+    last_termination(pod).is_some_and(|end| end.message.as_deref() == Some(DAMAGED_WAL))
+}
+
 /// What the status records.
 pub(crate) fn recorded(status: &RecoveryStatus) -> Recovery {
     let number = |n: Option<i64>| n.and_then(|n| u64::try_from(n).ok());
@@ -71,6 +77,7 @@ pub(crate) fn recorded(status: &RecoveryStatus) -> Recovery {
         others: status.others.iter().cloned().map(Into::into).collect(),
         left_behind: status.left_behind.iter().cloned().map(Into::into).collect(),
         revision_not_raised: status.revision_not_raised.clone(),
+        has_damaged_wal: status.damaged_wal,
         begun: from_api(&status.begun),
         ended: status.ended.as_ref().map(from_api),
     }
@@ -94,6 +101,7 @@ pub(crate) fn status(recovery: &Recovery) -> RecoveryStatus {
         others: recovery.others.iter().map(ToString::to_string).collect(),
         left_behind: recovery.left_behind.iter().map(ToString::to_string).collect(),
         revision_not_raised: recovery.revision_not_raised.clone(),
+        damaged_wal: recovery.has_damaged_wal,
         begun: to_api(recovery.begun),
         ended: recovery.ended.map(to_api),
     }

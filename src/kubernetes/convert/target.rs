@@ -45,15 +45,20 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
             node_wait: retry.node_wait_seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
             crashed: retry.crashed,
         }),
-        rollback: good.rollback.as_ref().map(|rollback| Rollback {
-            generation: rollback.generation.unsigned_abs(),
-            revision: rollback.revision.clone(),
-            keeps_metadata: rollback.keeps_metadata,
-            restart: rollback.restarted_at.clone(),
-            member: rollback.member.as_str().into(),
-            why: rollback.message.clone(),
-        }),
+        rollback: good.rollback.as_ref().map(rollback),
+        resumed: good.resumed.as_ref().map(rollback),
     }))
+}
+
+fn rollback(status: &RollbackStatus) -> Rollback {
+    Rollback {
+        generation: status.generation.unsigned_abs(),
+        revision: status.revision.clone(),
+        keeps_metadata: status.keeps_metadata,
+        restart: status.restarted_at.clone(),
+        member: status.member.as_str().into(),
+        why: status.message.clone(),
+    }
 }
 
 pub(super) fn broken_links(links: &[BrokenLinkStatus]) -> Vec<BrokenLink> {
@@ -82,6 +87,14 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
         let replicas = i32::try_from(target.replicas).unwrap_or(i32::MAX);
         ObservedClusterSpec { replicas, ..spelled(&target.blueprint, record.derived, &spec, sources) }
     });
+    let rollback_status = |rollback: &Rollback| RollbackStatus {
+        generation: signed(rollback.generation),
+        revision: rollback.revision.clone(),
+        keeps_metadata: rollback.keeps_metadata,
+        restarted_at: rollback.restart.clone(),
+        member: rollback.member.to_string(),
+        message: rollback.why.clone(),
+    };
     status.last_good = record.last_good.as_deref().map(|last| {
         // After a takeover, members may have Pod settings that no spec has.
         let base = good.as_ref().or(observed.as_ref()).unwrap_or(&spec);
@@ -104,14 +117,8 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
                 node_wait_seconds: retry.node_wait.map(|wait| signed(wait.as_secs())),
                 crashed: retry.crashed,
             }),
-            rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
-                generation: signed(rollback.generation),
-                revision: rollback.revision.clone(),
-                keeps_metadata: rollback.keeps_metadata,
-                restarted_at: rollback.restart.clone(),
-                member: rollback.member.to_string(),
-                message: rollback.why.clone(),
-            }),
+            rollback: last.rollback.as_ref().map(rollback_status),
+            resumed: last.resumed.as_ref().map(rollback_status),
         })
     });
     status.derived_quota_bytes = record.derived.quota.map(signed);

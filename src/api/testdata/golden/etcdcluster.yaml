@@ -179,7 +179,8 @@ status:
     spec: *observed
     brokenLinks: [{from: example-b9d4q, to: example-x7k2p}]
     retry: {generation: 7, attempts: 2, after: "2026-01-01T00:20:00Z", crashed: false, awaits: TrialPod, nodeWaitSeconds: 95}
-    rollback: {generation: 7, revision: e0fbbb11fcaa8890, keepsMetadata: true, restartedAt: "2026-01-01T00:00:00Z", member: example-x7k2p, message: etcd ran out of memory}
+    rollback: &rollback {generation: 7, revision: e0fbbb11fcaa8890, keepsMetadata: true, restartedAt: "2026-01-01T00:00:00Z", member: example-x7k2p, message: etcd ran out of memory}
+    resumed: *rollback
   brokenLinks: [{from: example-x7k2p, to: example-b9d4q}]
   recoveredAt: "2026-01-01T00:00:00Z"
   drift: Rolled
@@ -196,6 +197,7 @@ status:
     others: [example-a1b2c]
     leftBehind: [example-a1b2c]
     revisionNotRaised: image etcd-operator:1 cannot be pulled
+    damagedWal: true
     begun: "2026-01-01T00:00:00Z"
     ended: "2026-01-01T00:01:00Z"
   restoreInPlace:

@@ -20,6 +20,7 @@ fn recovery(phase: Phase) -> ClusterRecord {
         others: vec!["m1".into()],
         left_behind: vec![],
         revision_not_raised: None,
+        has_damaged_wal: false,
         begun: Time(0),
         ended: None,
     };

@@ -163,6 +163,7 @@ pub(crate) fn pod(n: u64) -> PodView {
         is_recovery: false,
         has_rewritten: false,
         revision_not_raised: None,
+        has_damaged_wal: false,
         restoring_since: None,
         last_exit: None,
         restore: None,

@@ -58,6 +58,7 @@ pub(crate) fn under_way(phase: Phase) -> ClusterSituation {
         others: vec!["m1".into(), "m2".into()],
         left_behind: vec![],
         revision_not_raised: None,
+        has_damaged_wal: false,
         begun: Time(NOW.0 - 60_000),
         ended: None,
     });
@@ -789,6 +790,21 @@ fn even_a_forced_recovery_waits_and_says_why_until_the_revision_is_raised_or_the
 
     s.members[0].pod = Presence::Present(rewritten(0));
     assert_eq!((why(&s), recorded(&s)), (None, Some(Phase::Returning)), "that attempt has raised it");
+}
+
+#[test]
+fn a_recovery_from_a_damaged_wal_says_that_writes_may_be_lost() {
+    for has_damaged_wal in [false, true] {
+        let mut s = requested(LENIENT);
+        (s.members[1], s.members[2], s.members[0].probe) = (fenced(1), fenced(2), silent());
+        s.members[0].pod =
+            Presence::Present(PodView { has_damaged_wal, has_rewritten: true, ..recovery_pod(0) });
+        s.cluster.recorded = report(&s).record;
+        s.members[0] = voter(0);
+        s.list = ObservedList::Known { at: s.now, list: list(vec![listed(0)]) };
+        let (_, message) = step(&s, &report(&s).record).unwrap();
+        assert_eq!(message.contains("its last writes may be lost"), has_damaged_wal, "{message}");
+    }
 }
 
 #[test]

@@ -323,6 +323,7 @@ fn a_restore_ends_a_recovery_that_is_stuck_and_its_annotation_starts_no_other() 
             others: vec!["m1".into(), "m2".into()],
             left_behind: vec![],
             revision_not_raised: None,
+            has_damaged_wal: false,
             begun: NOW,
             ended: None,
         });
@@ -538,6 +539,7 @@ fn a_restore_stays_with_the_clock_and_begins_again_above_a_recovery_that_came_in
         others: vec![],
         left_behind: vec![],
         revision_not_raised: None,
+        has_damaged_wal: false,
         begun: NOW,
         ended: Some(LATER),
     });

@@ -174,11 +174,13 @@ fn a_spare_voter_retries_if_an_anti_affinity_keeps_the_trial_pod_out() {
 #[test]
 fn the_rollout_pauses_again_if_the_only_member_serves_before_a_retry_in_an_outage_has_reached_it() {
     let mut s = had_no_node(1, "no node");
+    let cause = s.rollback().unwrap().1.why.clone();
     crash_loop(&mut s, 0);
     record(&mut s);
     serve(&mut s, 0);
     assert_eq!((s.rollback(), next(&s)), (None, None));
     record(&mut s);
+    assert_eq!(s.rollback().unwrap().1.why, cause);
     assert_eq!((lasts(&mut s, 600), next(&s)), (None, None));
 }
 

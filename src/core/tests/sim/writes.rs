@@ -282,6 +282,7 @@ impl Server {
                     is_recovery: false,
                     has_rewritten: false,
                     revision_not_raised: None,
+                    has_damaged_wal: false,
                     restoring_since: None,
                     last_exit: None,
                     restore: source.as_ref().map(|_| Restore::Waiting),

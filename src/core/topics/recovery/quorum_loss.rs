@@ -297,8 +297,9 @@ fn advance(s: &ClusterSituation, mut r: Recovery) -> Recovery {
         Phase::Rewriting => {
             r.revision_not_raised = revision_not_raised(s, &r);
             let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
-            if pod.is_some_and(|pod| pod.ours && pod.has_rewritten) {
+            if let Some(pod) = pod.filter(|pod| pod.ours && pod.has_rewritten) {
                 r.phase = Phase::Returning;
+                r.has_damaged_wal = pod.has_damaged_wal;
             }
         }
         Phase::Returning if serves_alone(s, &r) && !may_force_again(s, &r) => {
@@ -426,6 +427,7 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
         others,
         left_behind,
         revision_not_raised: same_survivor.and_then(|r| r.revision_not_raised.clone()),
+        has_damaged_wal: false,
         begun: s.now,
         ended: None,
     })
@@ -586,8 +588,13 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 || "Watches fail with the error ErrCompacted, and clients must list again".to_owned(),
                 |why| format!("Restart all clients that watch, or they may miss writes. The revision was not raised: {why}"),
             );
+            let wal = if r.has_damaged_wal {
+                format!(". {}", describe_damaged_wal(name.as_str()))
+            } else {
+                String::new()
+            };
             format!(
-                "the cluster continues with the data of member {name}{}. {watchers}. These old members and their volumes are deleted once all wanted voters serve: {}",
+                "the cluster continues with the data of member {name}{}{wal}. {watchers}. These old members and their volumes are deleted once all wanted voters serve: {}",
                 reached.unwrap_or_default(),
                 r.others.iter().map(MemberName::as_str).collect::<Vec<_>>().join(" ")
             )
@@ -596,6 +603,13 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
             "recovery from member {name} was cancelled before any data was changed. The stopped members start again"
         ),
     }
+}
+
+/// What [`Recovery::has_damaged_wal`] means for the user.
+pub fn describe_damaged_wal(survivor: &str) -> String {
+    format!(
+        "Member {survivor} had a damaged WAL, so its last writes may be lost. PVC data-{survivor} keeps that WAL in member/wal.damaged"
+    )
 }
 
 /// A sentence about a Pod of the survivor that fails, or does not become Ready.

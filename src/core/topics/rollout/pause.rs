@@ -39,7 +39,11 @@ pub(crate) fn turn(s: &ClusterSituation, next: impl Fn() -> Option<Blueprint>) -
         Step::PauseAgain if metadata::differ(s.target()?, &next()?) => return None,
         Step::PauseAgain => {
             let last_tried = s.voters().max_by_key(|m| m.starts.revised)?;
-            (Some(begin(s, last_tried, "it served again only with the last good spec")), good.retry)
+            let mut pause = begin(s, last_tried, "it served again only with the last good spec");
+            if let Some(Rollback { member, why, .. }) = good.resumed.clone() {
+                (pause.member, pause.why) = (member, why);
+            }
+            (Some(pause), good.retry)
         }
         Step::SwapMetadata => (Some(swap_metadata(s, good.rollback.clone()?)), good.retry),
         // Without `awaits`, the retry would count as requested.
@@ -47,7 +51,8 @@ pub(crate) fn turn(s: &ClusterSituation, next: impl Fn() -> Option<Blueprint>) -
         Step::StartOver => (None, requested(s, good)),
         Step::Update(_) | Step::Restart(_) => return None,
     };
-    Some(Box::new(LastGood { rollback, retry, ..good.clone() }))
+    let resumed = good.rollback.clone().filter(|_| step == Step::Resume);
+    Some(Box::new(LastGood { rollback, retry, resumed, ..good.clone() }))
 }
 
 fn begin(s: &ClusterSituation, m: &MemberFacts, why: &str) -> Rollback {

@@ -49,7 +49,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let has_crashed = good.retry.is_some_and(|retry| retry.crashed == Some(true));
     let is_other = if has_crashed { target.differs_reversibly(next) } else { differ(target, next) };
     if good.rollback.is_none() && is_edited && is_other {
-        good.retry = None;
+        (good.retry, good.resumed) = (None, None);
     }
     if let Some((rollback, retry)) =
         good.rollback.as_mut().zip(good.retry.as_mut()).filter(|_| s.rollback().is_some())

@@ -306,6 +306,16 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert!(matches!(seen(&pod, "install-tools", no_image), (false, _, Some(NotRaised::Blocked(_)))));
     assert!(matches!(seen(&plain, "etcd", running.clone()), (true, _, Some(NotRaised::Skipped(_)))));
 
+    for (message, has_damaged_wal) in
+        [("", false), (etcd_operator_core::termination_message::DAMAGED_WAL, true)]
+    {
+        let mut pod = pod.clone();
+        pod["status"] = json!({"containerStatuses": [{"name": "etcd", "state": ended(0, message)}]});
+        let mut pod: Pod = serde_json::from_value(pod).unwrap();
+        pod.prune();
+        assert_eq!(crate::convert::observed::pod(&pod, &member).has_damaged_wal, has_damaged_wal);
+    }
+
     // The agent of 15dba874 let etcd start after a failure.
     let mut earlier = plain.clone();
     earlier["spec"]["initContainers"] = json!([{"name": "install-tools"}, {"name": "raise-revision"}]);

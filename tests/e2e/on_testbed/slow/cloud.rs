@@ -331,8 +331,8 @@ async fn members_that_lose_their_nodes_return_without_the_edit_that_waits_for_it
     offer(&scene, &nodes, true).await;
     wait_pods(&scene, 3, "are ready", is_ready).await;
     writable(&scene).await;
-    // The outage was long enough for members to try the edit. The cause depends on whose turn it was when the nodes returned.
-    rolled_back(&scene, "failed with this spec", 3).await;
+    // The outage was long enough for members to try the edit.
+    rolled_back(&scene, "Pending", 3).await;
     let has_edit = |member: &EtcdMember| json!(member.spec.resources).to_string().contains("4Ti");
     scene.already_all("no member has the edit", |members| !members.iter().any(has_edit)).await;
     scene.finish().await;

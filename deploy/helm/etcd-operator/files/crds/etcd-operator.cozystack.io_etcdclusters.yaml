@@ -2514,6 +2514,33 @@ spec:
                       - to
                       type: object
                     type: array
+                  resumed:
+                    description: The rollback that the present retry has ended.
+                    properties:
+                      generation:
+                        description: The last generation of the spec with the settings that failed.
+                        format: int64
+                        type: integer
+                      keepsMetadata:
+                        description: Whether members that go back keep the spec's additionalMetadata, because it is not blamed, or admission demands it.
+                        type: boolean
+                      member:
+                        description: The member on which the spec failed.
+                        type: string
+                      message:
+                        description: How it failed.
+                        type: string
+                      restartedAt:
+                        description: The annotation restarted-at at that time.
+                        type: string
+                      revision:
+                        description: A digest of those settings. Without it, any edit ends the pause.
+                        type: string
+                    required:
+                    - generation
+                    - member
+                    - message
+                    type: object
                   retry:
                     description: |-
                       What the next attempt with the spec waits for. Absent beside a rollback that an earlier release recorded, which is
@@ -3505,6 +3532,9 @@ spec:
                     description: When the request was accepted.
                     format: date-time
                     type: string
+                  damagedWal:
+                    description: Whether the survivor's volume has a damaged WAL in member/wal.damaged. The recovered data may lack writes that only that WAL had.
+                    type: boolean
                   ended:
                     description: When the recovery ended.
                     format: date-time
