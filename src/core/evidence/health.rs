@@ -152,14 +152,17 @@ pub(crate) fn broken_before(s: &ClusterSituation) -> Vec<BrokenLink> {
     if s.has_quorum() { s.cluster.recorded.broken_links.clone() } else { all.collect() }
 }
 
-/// The links that broke while their ends kept their settings. Also those from a member with the last good settings, if the other end
-/// has them too, or the member's certificate is the cause.
+/// The links that broke between two members with the last good settings, or while their ends kept their settings.
 pub(crate) fn broken_anyway(s: &ClusterSituation, good: &LastGood) -> Vec<BrokenLink> {
     until_confirmed(s, &good.broken_links, |link| {
-        let clears_callee = || runs_with(link.to, good) || has_rejected_certificate(s, link.from);
         link.is_down_for(LINK_TIMEOUT)
-            && (link.has_worked() || (runs_with(link.from, good) && clears_callee()))
+            && (link.has_worked() || (runs_with(link.from, good) && runs_with(link.to, good)))
     })
+}
+
+/// Whether the link says nothing about an edit: it is broken anyway, or the dialler's certificate explains it for now.
+pub(crate) fn is_excused(s: &ClusterSituation, link: &Direction<'_>, good: &LastGood) -> bool {
+    link.is_in(&good.broken_links) || (has_rejected_certificate(s, link.from) && runs_with(link.from, good))
 }
 
 /// Whether the member still presents a certificate that its peers have rejected.
@@ -215,7 +218,7 @@ pub(crate) fn unhealthy_without<'a>(
         return Some(Unhealthy::Crashed(name));
     }
     let good = fallback(s);
-    let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
+    let is_new = |link: &Direction<'_>| good.is_some_and(|good| !is_excused(s, link, good));
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.is_down_for(LINK_TIMEOUT));
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
     if let Some(link) = links().find(Direction::is_down) {

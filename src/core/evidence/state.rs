@@ -7,7 +7,7 @@ use crate::{
     disk::COPY_RATE,
     etcd::Alarm,
     health::{
-        Direction, directions, has_left_good, has_new_settings, has_target, injected_unready_for,
+        Direction, directions, has_left_good, has_new_settings, has_target, is_excused, injected_unready_for,
         is_on_trial, unready_injected, unready_sidecar,
     },
     lost::lost_volume,
@@ -129,7 +129,7 @@ fn broken_link(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
             && [link.from, link.to].iter().all(is_fair)
             && link.is_down_for(patience::for_link(s))
             && !link.has_worked()
-            && !link.is_in(&good.broken_links)
+            && !is_excused(s, link, good)
     };
     directions(s).find(counts).map(|link| link.message())
 }

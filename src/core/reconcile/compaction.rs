@@ -177,11 +177,11 @@ impl Compactor {
                 let millis = u64::try_from(now.since(last.at).as_millis()).unwrap_or(u64::MAX);
                 // A sample between two commits shows no growth.
                 let recent = if millis < 1_000 { self.rate / 2 } else { 0 };
-                // Clients go on writing during a compaction, which hides their rate.
-                if shows_growth {
+                let revisions = sample.revision.saturating_sub(last.revision);
+                // A compaction hides the rate of the writes beside it.
+                if shows_growth || revisions == 0 {
                     self.rate = recent.max(measured.unwrap_or(0).saturating_mul(1_000) / millis.max(100));
                 }
-                let revisions = sample.revision.saturating_sub(last.revision);
                 measured.unwrap_or_else(|| self.history.bytes_of_next(revisions).min(sample.in_use))
             }
         };
@@ -348,7 +348,9 @@ impl Compactor {
             self.not_before = now + backoff.failed(now);
             self.failing_since.get_or_insert(now);
             // etcd may have compacted anyway, so the heap is measured before the next attempt.
-            self.heap.record_change(u64::MAX);
+            if is_for_heap {
+                self.heap.record_change(u64::MAX);
+            }
             return;
         };
         (self.backoff, self.failing_since) = (None, None);

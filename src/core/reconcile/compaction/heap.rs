@@ -67,12 +67,12 @@ impl Heap {
         self.used().saturating_sub(live).min(history.bytes().saturating_mul(HEAP_PER_BYTE))
     }
 
-    /// The revision to compact to. None below 60 % of the limit, and while history takes less than half of the room that is left.
+    /// The revision to compact to. None during a measurement, below 60 % of the limit, and while history takes less than half of the room that is left.
     /// After a compaction, a third of the room must fill first.
     pub(super) fn revision_to_compact(&self, limit: u64, history: &History, latest: u64) -> Option<u64> {
         let threshold =
             (limit / 5 * 3).max(self.rest + (limit.saturating_sub(self.rest) / 3).max(limit / 32));
-        if self.used() <= threshold || self.of_history(history) <= self.room(limit) / 2 {
+        if self.is_measuring || self.used() <= threshold || self.of_history(history) <= self.room(limit) / 2 {
             return None;
         }
         // Watchers may still be reading the newest writes.

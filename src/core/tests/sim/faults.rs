@@ -535,7 +535,8 @@ impl World {
             let is_cursed = |name| self.server.pvcs.iter().any(|v| v.cursed && name_of(v.m) == name);
             // With three voters the operator tries again by itself, once.
             let retry = c.view.recorded.last_good.as_ref().and_then(|good| good.retry);
-            (c.view.replicas < 3 || retry.is_some_and(|retry| retry.awaits == Some(Awaits::Request)))
+            let awaits_request = retry.is_some_and(|retry| retry.awaits == Some(Awaits::Request));
+            (c.view.replicas < 3 || (awaits_request && self.ledger.pauses > 1))
                 && rollback.is_some_and(|r| r.generation == c.view.generation && !is_cursed(r.member.clone()))
         };
         if self.server.cluster.as_deref().is_some_and(rollback) {
@@ -585,15 +586,20 @@ impl World {
             |m: M| self.server.pod(m).is_some_and(|p| Some(&p.made_from) == self.server.revision().as_ref());
         // With OnDelete, no other Pod gets a member's spec by itself.
         let on_delete = self.server.cluster.as_ref().is_some_and(|c| !c.view.is_rolling_update);
-        let is_unexplained = |o: &&Arc<MemberObj>| {
-            let has_new_spec = on_delete || o.view.permit.is_some() || (o.view.adopted && has_target(o.m));
-            let is_unproved = |p: &PodObj| first(p) || (on_delete && p.made_from.pod != o.view.blueprint.pod);
+        let crashes = |o: &MemberObj, is: &dyn Fn(&PodObj) -> bool| {
             o.view.stays()
-                && has_new_spec
                 && self.server.pvc(o.m).is_some_and(|v| v.cursed)
-                && self.server.pod(o.m).is_some_and(|p| is_unproved(p) && p.view.restarts > MANY_RESTARTS)
+                && self.server.pod(o.m).is_some_and(|p| is(p) && p.view.restarts > MANY_RESTARTS)
         };
-        let unexplained = self.server.members.iter().find(is_unexplained).map(|o| o.m);
+        let is_outdated =
+            |o: &&Arc<MemberObj>| on_delete && crashes(o, &|p| p.view.made_from < o.view.pod_generation);
+        if let Some(m) = self.server.members.iter().find(is_outdated).map(|o| o.m) {
+            self.log(|| format!("person: deletes Pod m{m} to give it the spec"));
+            self.remove_pod(m);
+            return true;
+        }
+        let has_new_spec = |o: &MemberObj| on_delete || o.view.permit.is_some() || (o.view.adopted && has_target(o.m));
+        let unexplained = self.server.members.iter().find(|o| has_new_spec(o) && crashes(o, &first)).map(|o| o.m);
         if let Some(m) = unexplained.filter(|_| self.recoverable()) {
             self.log(|| {
                 format!("person: deletes EtcdMember m{m}, whose volume is at fault and not its new spec")

@@ -49,6 +49,8 @@ pub(crate) struct Ledger {
     pub(crate) shown_up: BTreeMap<Uid, u32>,
     /// The TLS of the manifest with which a stopped cluster has started.
     pub(crate) starts_with: Option<TlsView>,
+    /// How often a rollout was paused.
+    pub(crate) pauses: u32,
     /// Clusters of one that a recovery has made.
     pub(crate) forced: BTreeSet<usize>,
     /// A person took the finalizers off or removed members by hand: some things are then not ours.

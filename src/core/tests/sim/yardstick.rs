@@ -255,6 +255,7 @@ impl World {
         if before.and_then(failed).is_some() {
             return;
         }
+        self.ledger.pauses += 1;
         let has_run = self.server.pod(m).is_some_and(|pod| pod.view.has_run() || pod.view.restarts > 0);
         let Some(load) = &mut self.load else { return };
         let attempts = &mut load.yardstick.attempts;

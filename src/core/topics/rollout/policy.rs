@@ -230,13 +230,13 @@ impl Rollout<'_> {
 
     /// A retry that began for a member that was down ends when that member is back.
     fn pause_without_evidence(&self) -> Option<Step> {
-        let is_back = |m: &Member| m.revision == LastGood && matches!(m.state, Healthy | Starting);
+        let is_back = |m: &Member| m.revision != Target && matches!(m.state, Healthy | Starting);
         (self.lacks_evidence() && self.members.iter().all(is_back)).then_some(Step::PauseAgain)
     }
 
     /// Whether no voter has the target in a retry, and nothing warrants a restart for it.
     fn lacks_evidence(&self) -> bool {
-        let is_untried = self.voters().all(|(_, m)| m.revision == LastGood);
+        let is_untried = self.voters().all(|(_, m)| m.revision != Target);
         self.phase == Retry && self.service == Service::Writes && !self.may_retry && is_untried
     }
 
