@@ -5,7 +5,7 @@
 
 use std::{io::Write, mem::ManuallyDrop, path::PathBuf, process::ExitCode};
 
-use etcd_operator_core::termination_message::{DAMAGED_WAL, UNRESTORABLE};
+use etcd_operator_core::termination_message::UNRESTORABLE;
 use serde_json::{Value, json};
 use tokio::{
     runtime::Builder,
@@ -13,14 +13,8 @@ use tokio::{
 };
 
 use crate::{
-    catalog::entry::Artifact,
-    expire,
-    failure::Failure,
-    prefix,
-    raise_revision::{self, Raised},
-    recorder, restore, save,
-    settings::optional,
-    verify,
+    catalog::entry::Artifact, expire, failure::Failure, prefix, raise_revision, recorder, restore, save,
+    settings::optional, verify,
 };
 
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -194,12 +188,11 @@ fn failed_as_text(failure: Failure) -> ExitCode {
     fail(&message)
 }
 
-fn report_raised_revision(outcome: Result<Raised, Failure>) -> ExitCode {
+fn report_raised_revision(outcome: Result<String, Failure>) -> ExitCode {
     match outcome {
-        Ok(Raised { revision, has_damaged_wal }) => {
-            let message = if has_damaged_wal { DAMAGED_WAL } else { "" };
-            let _ = std::fs::write(TERMINATION_LOG, message);
-            succeed(format!("the revision is raised to {revision}"))
+        Ok(message) => {
+            let _ = std::fs::write(TERMINATION_LOG, &message);
+            succeed(message)
         }
         Err(failure) => {
             let _ = std::fs::write(TERMINATION_LOG, cut(&failure.to_string()));

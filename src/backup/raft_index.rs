@@ -19,7 +19,7 @@ use std::{
 use etcd_operator_core::revision::above;
 use prost::Message;
 
-pub(crate) use self::repair::{Identity, has_damaged_wal, remove_replaced_wal, repair};
+pub(crate) use self::repair::{Identity, end_repair, repair, was_repaired};
 use self::wal::{Wal, crc};
 use crate::{bolt, time};
 

@@ -10,6 +10,7 @@
 //!    the log from the first entry, and count other revisions than the survivor.
 
 use std::{
+    fmt::Display,
     io::{self, Write as _},
     path::PathBuf,
     pin::pin,
@@ -17,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_core::{termination_message::AFTER_WAL_REPAIR, version::EtcdVersion};
 use futures::FutureExt as _;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -38,13 +39,8 @@ use crate::{
 /// How long an etcd that is ready may take for its snapshot, and to shut down. It needs milliseconds for each.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) struct Raised {
-    pub(crate) revision: u64,
-    pub(crate) has_damaged_wal: bool,
-}
-
-/// `command` is etcd with `--force-new-cluster`, listening on loopback only.
-pub(crate) async fn raise(command: &[String]) -> Result<Raised, Failure> {
+/// Returns a sentence with the new revision. `command` is etcd with `--force-new-cluster`, listening on loopback only.
+pub(crate) async fn raise(command: &[String]) -> Result<String, Failure> {
     let flag = |name: &str| command.iter().rev().find_map(|word| word.strip_prefix(name));
     let port = flag("--listen-metrics-urls=").and_then(|url| url.rsplit(':').next()?.parse::<u16>().ok());
     let (Some(data), Some(port)) = (flag("--data-dir="), port) else {
@@ -56,6 +52,10 @@ pub(crate) async fn raise(command: &[String]) -> Result<Raised, Failure> {
     let database = member.join("snap/db");
     let cluster_id = optional("RECOVERY_CLUSTER_ID").and_then(|id| id.parse().ok());
     let identity = raft_index::Identity { name: flag("--name=").unwrap_or_default(), cluster_id };
+    let describe = |outcome: &dyn Display| match raft_index::was_repaired(&member) {
+        true => format!("{AFTER_WAL_REPAIR}, {outcome}"),
+        false => outcome.to_string(),
+    };
     let raised = async {
         if let Some(repair) = raft_index::repair(&member, &identity)? {
             let _ = writeln!(io::stderr(), "{repair}");
@@ -77,10 +77,10 @@ pub(crate) async fn raise(command: &[String]) -> Result<Raised, Failure> {
         run(&[command, &flags[..]].concat(), port, saved.notified().map(Ok), listen).await?;
         let revision = revision::raise(&database, version)?;
         raft_index::raise(&member, applied, raft_index::next(raft_index::applied(&database)?, revision))?;
-        raft_index::remove_replaced_wal(&member)?;
-        Ok(Raised { revision, has_damaged_wal: raft_index::has_damaged_wal(&member)? })
+        let done = describe(&format_args!("the revision is raised to {revision}"));
+        raft_index::end_repair(&member).map(|()| done)
     };
-    raised.await.map_err(|error: io::Error| Failure::Transient(error.to_string()))
+    raised.await.map_err(|error: io::Error| Failure::Transient(describe(&error)))
 }
 
 /// Starts etcd, does `work` once it has applied its log, and shuts it down. `listen` gets each line that it logs.

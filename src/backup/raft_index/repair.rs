@@ -29,6 +29,8 @@ const NEW_WAL: &str = "wal.new";
 const DAMAGED_WAL: &str = "wal.damaged";
 /// The old WAL otherwise. It stays until etcd has run with the database, which may be damaged too.
 const REPLACED_WAL: &str = "wal.replaced";
+/// A file that exists from a repair until the end of its recovery, so that a later attempt reports the repair too.
+const REPAIRED: &str = "wal.repaired";
 
 /// What identifies a member whose WAL has lost its IDs.
 pub(crate) struct Identity<'a> {
@@ -80,7 +82,7 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     // Only a voter is recovered, but etcd before 3.5.20 does not write a promotion to the database.
     members.promote(ids.member);
     if members.has_one_voter() {
-        wal.commit_all();
+        wal = Wal::read_of_only_voter(&folder, index)?;
     }
     let (term, conf_state) = (term.max(1), members.encode_conf_state());
     let metadata = Metadata { conf_state: conf_state.clone(), index, term };
@@ -90,7 +92,10 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
 
     // Damage may hide the record that commits later entries.
     let may_lose = reached < wal.commit() || wal.is_damaged();
-    let old = member.join(if may_lose { DAMAGED_WAL } else { REPLACED_WAL });
+    // The WAL that an earlier attempt has kept is the original.
+    let has_original = was_repaired(member) && member.join(DAMAGED_WAL).try_exists()?;
+    let old = member.join(if may_lose && !has_original { DAMAGED_WAL } else { REPLACED_WAL });
+    File::create(member.join(REPAIRED))?;
     if folder.try_exists()? {
         unless_absent(fs::remove_dir_all(&old))?;
         fs::rename(&folder, &old)?;
@@ -99,17 +104,18 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     File::open(member)?.sync_all()?;
     let done = format!("the WAL {fault}, so the member continues from its database, at index {reached}");
     Ok(Some(match may_lose {
-        true => format!("{done}. Later entries may be lost. {} has what is left of them", old.display()),
+        true => format!("{done}. Later entries may be lost. {DAMAGED_WAL} has what is left of them"),
         false => done,
     }))
 }
 
-/// Whether a repair has kept a WAL, also in an earlier attempt.
-pub(crate) fn has_damaged_wal(member: &Path) -> io::Result<bool> {
-    member.join(DAMAGED_WAL).try_exists()
+/// Whether this recovery has repaired the WAL, also in an earlier attempt.
+pub(crate) fn was_repaired(member: &Path) -> bool {
+    member.join(REPAIRED).exists()
 }
 
 /// Deletes the old WAL once the database has proved good. The volume may have no room for two WALs.
-pub(crate) fn remove_replaced_wal(member: &Path) -> io::Result<()> {
-    unless_absent(fs::remove_dir_all(member.join(REPLACED_WAL))).map(drop)
+pub(crate) fn end_repair(member: &Path) -> io::Result<()> {
+    unless_absent(fs::remove_dir_all(member.join(REPLACED_WAL)))?;
+    unless_absent(fs::remove_file(member.join(REPAIRED))).map(drop)
 }

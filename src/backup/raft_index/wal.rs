@@ -86,6 +86,7 @@ pub(super) struct Wal {
     /// The encoded entries that were asked for, by index.
     kept: BTreeMap<u64, Vec<u8>>,
     is_damaged: bool,
+    is_of_only_voter: bool,
     crc: u32,
     /// The last file, and where its last record ends.
     path: PathBuf,
@@ -106,28 +107,40 @@ impl Wal {
 
     /// Keeps the entries after `index` for [`Self::rewrite`]. A damaged record is skipped.
     pub(super) fn read_entries_after(folder: &Path, index: u64) -> io::Result<Self> {
+        Self::default().read_files(folder, index)
+    }
+
+    /// Likewise, and commits every entry, as an only voter does when it starts. It acknowledges a write before its WAL records the commit.
+    pub(super) fn read_of_only_voter(folder: &Path, index: u64) -> io::Result<Self> {
+        let mut wal = Self { is_of_only_voter: true, ..Self::default() }.read_files(folder, index)?;
+        wal.state.commit = wal.kept.keys().copied().fold(wal.state.commit, u64::max);
+        Ok(wal)
+    }
+
+    fn read_files(mut self, folder: &Path, index: u64) -> io::Result<Self> {
         let files = unless_absent(fs::read_dir(folder))?.into_iter().flatten();
         let mut paths = files.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
         paths.sort();
-        let mut wal = Self::default();
         for path in paths {
             let mut file = BufReader::new(File::open(&path)?);
             let mut left = file.get_ref().metadata()?.len();
-            (wal.path, wal.end) = (path, 0);
+            (self.path, self.end) = (path, 0);
             while let Some((record, mut bytes)) = next_record(&mut file, left)? {
                 if record.is_none() {
-                    bytes = skip_damage(&mut file, wal.end)?;
+                    bytes = skip_damage(&mut file, self.end)?;
                 }
-                (left, wal.end) = (left.saturating_sub(bytes), wal.end + bytes);
-                if record.and_then(|record| wal.take(record, index)).is_none() {
-                    wal.is_damaged = true;
-                    // The lost record may have replaced an entry that was not committed.
-                    wal.kept.split_off(&wal.state.commit.saturating_add(1));
+                (left, self.end) = (left.saturating_sub(bytes), self.end + bytes);
+                if record.and_then(|record| self.take(record, index)).is_none() {
+                    self.is_damaged = true;
+                    // With the lost record, another leader may have replaced an entry that was not committed.
+                    if !self.is_of_only_voter {
+                        self.kept.split_off(&self.state.commit.saturating_add(1));
+                    }
                 }
             }
         }
-        Ok(wal)
+        Ok(self)
     }
 
     /// None if the record is damaged, or the one before it is missing.
@@ -192,11 +205,6 @@ impl Wal {
         let records = head.into_iter().chain(entries.map(|entry| (ENTRY, entry.clone())));
         let frames = frames(0, records.chain([(STATE, state.encode_to_vec())]));
         write(folder, &format!("{0:016x}-{0:016x}.wal", 0), &frames).map(|()| commit)
-    }
-
-    /// Commits every entry, as an only voter does when it starts. It acknowledges a write before its WAL records the commit.
-    pub(super) fn commit_all(&mut self) {
-        self.state.commit = self.kept.keys().copied().fold(self.state.commit, u64::max);
     }
 
     pub(super) fn ids(&self) -> Option<Ids> {
@@ -354,9 +362,13 @@ mod tests {
         let entries = Vec::from_iter((1..=100).flat_map(|index| [(0, index - 1), (1, index)]));
         let (folder, mut file) = (tempfile::tempdir().unwrap(), log(&entries));
         file[512..1_024].fill(0);
-        let (mut wal, start) = (parse(&file, 50), Snapshot { index: 50, term: 1, conf_state: None });
-        assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 99);
-        wal.commit_all();
+        // A torn record.
+        file.extend([0xff; 8]);
+        let start = Snapshot { index: 50, term: 1, conf_state: None };
+        assert_eq!(parse(&file, 50).rewrite(folder.path(), Ids::default(), &start).unwrap(), 99);
+        let old = tempfile::tempdir().unwrap();
+        fs::write(old.path().join("0-0.wal"), file).unwrap();
+        let wal = Wal::read_of_only_voter(old.path(), 50).unwrap();
         assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 100);
     }
 

@@ -28,8 +28,8 @@ pub fn of_restore(what: &str, bytes: u64) -> String {
 
 /// The exit code of a restore that every further attempt would end with too. It is `EX_DATAERR` of sysexits.h.
 pub const UNRESTORABLE: u8 = 65;
-/// The whole message of a recovery's Pod that has succeeded, if the volume has a damaged WAL.
-pub const DAMAGED_WAL: &str = "the volume has a damaged WAL";
+/// Begins the message of a recovery's Pod if the member continues from its database, with a new WAL.
+pub const AFTER_WAL_REPAIR: &str = "after a repair of the WAL";
 
 /// In the message of a restore whose users are older than its keys.
 pub const OLDER_USERS: &str = "Later changes of users, passwords or roles are missing";

@@ -386,7 +386,7 @@ pub struct Recovery {
     pub left_behind: Vec<MemberName>,
     /// Why the revision is not raised. The recovery waits while this is set, unless its request allows the old revision.
     pub revision_not_raised: Option<String>,
-    /// Whether the survivor's volume has a damaged WAL, which may have writes that the recovered data lacks.
+    /// Whether the survivor has continued from its database, because its WAL was damaged or incomplete.
     pub has_damaged_wal: bool,
     /// When the request was accepted, by the operator's clock.
     pub begun: Time,

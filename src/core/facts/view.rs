@@ -414,7 +414,7 @@ pub struct PodView {
     pub has_rewritten: bool,
     /// Why a recovery Pod does not raise the revision. None if it does, and for any other Pod.
     pub revision_not_raised: Option<NotRaised>,
-    /// Whether a recovery Pod has reported that the volume has a damaged WAL.
+    /// Whether a recovery Pod has reported a repair of the WAL.
     pub has_damaged_wal: bool,
     /// The progress of restoring a snapshot into the volume. None if the Pod runs etcd.
     pub restore: Option<Restore>,

@@ -62,10 +62,13 @@ pub(super) async fn run(
     screen.say(format!("{name}: recovery from {} is requested. Ctrl-C does not stop it", survivor.name))?;
     let step = async || {
         let cluster = current(kubernetes, &cluster).await?;
+        // The other volumes may have those writes, and are deleted when the command ends.
+        let recovery = cluster.status_or_default().recovery.filter(|recovery| recovery.damaged_wal);
+        let wal = recovery.map(|it| format!(". {}", describe_damaged_wal(&it.survivor))).unwrap_or_default();
         match recovery_step(&cluster, &request) {
             Some(step) => Ok(step),
             None => Ok(match wait::read_step(kubernetes, &cluster).await? {
-                Step::Waits(text) => Step::Waits(format!("etcd serves again, {text}")),
+                Step::Waits(text) => Step::Waits(format!("etcd serves again, {text}{wal}")),
                 step => step,
             }),
         }

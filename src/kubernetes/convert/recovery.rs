@@ -3,7 +3,7 @@
 use etcd_operator_api::{RecoveryPhase, RecoveryStatus, RefusedRecovery, names};
 use etcd_operator_core::{
     record::{Phase, Recovery, RefusedRequest},
-    termination_message::DAMAGED_WAL,
+    termination_message::AFTER_WAL_REPAIR,
     view::{NotRaised, PodFailure},
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -57,7 +57,9 @@ pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
 
 /// Whether the agent in this Pod has reported a damaged WAL.
 pub(super) fn has_damaged_wal(pod: &Pod) -> bool {
-    last_termination(pod).is_some_and(|end| end.message.as_deref() == Some(DAMAGED_WAL))
+    last_termination(pod)
+        .and_then(|end| end.message.as_ref())
+        .is_some_and(|it| it.starts_with(AFTER_WAL_REPAIR))
 }
 
 /// What the status records.

@@ -297,9 +297,9 @@ fn advance(s: &ClusterSituation, mut r: Recovery) -> Recovery {
         Phase::Rewriting => {
             r.revision_not_raised = revision_not_raised(s, &r);
             let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
-            if let Some(pod) = pod.filter(|pod| pod.ours && pod.has_rewritten) {
+            r.has_damaged_wal |= pod.is_some_and(|pod| pod.ours && pod.has_damaged_wal);
+            if pod.is_some_and(|pod| pod.ours && pod.has_rewritten) {
                 r.phase = Phase::Returning;
-                r.has_damaged_wal = pod.has_damaged_wal;
             }
         }
         Phase::Returning if serves_alone(s, &r) && !may_force_again(s, &r) => {
@@ -427,7 +427,7 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
         others,
         left_behind,
         revision_not_raised: same_survivor.and_then(|r| r.revision_not_raised.clone()),
-        has_damaged_wal: false,
+        has_damaged_wal: same_survivor.is_some_and(|r| r.has_damaged_wal),
         begun: s.now,
         ended: None,
     })
@@ -607,9 +607,7 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
 
 /// What [`Recovery::has_damaged_wal`] means for the user.
 pub fn describe_damaged_wal(survivor: &str) -> String {
-    format!(
-        "Member {survivor} had a damaged WAL, so its last writes may be lost. PVC data-{survivor} keeps that WAL in member/wal.damaged"
-    )
+    format!("The WAL of member {survivor} was damaged or incomplete, so its last writes may be lost")
 }
 
 /// A sentence about a Pod of the survivor that fails, or does not become Ready.

@@ -307,7 +307,7 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert!(matches!(seen(&plain, "etcd", running.clone()), (true, _, Some(NotRaised::Skipped(_)))));
 
     for (message, has_damaged_wal) in
-        [("", false), (etcd_operator_core::termination_message::DAMAGED_WAL, true)]
+        [("", false), (etcd_operator_core::termination_message::AFTER_WAL_REPAIR, true)]
     {
         let mut pod = pod.clone();
         pod["status"] = json!({"containerStatuses": [{"name": "etcd", "state": ended(0, message)}]});

@@ -8,6 +8,7 @@ use std::{
 };
 
 use etcd_client::ResponseHeader;
+use etcd_operator_core::termination_message::AFTER_WAL_REPAIR;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -89,7 +90,7 @@ impl LastCopy {
     /// Recovers, and checks that the member serves alone, with its IDs and all keys. Returns the agent's log.
     async fn recover(&mut self, fault: &str) -> String {
         let (case, output) = (format!("etcd {}, {fault}", self.minor), self.agent().output().unwrap());
-        let log = String::from_utf8(output.stderr).unwrap();
+        let log = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
         assert!(output.status.success(), "{case}: {log}");
         self.server.spawn("existing", &self.server.itself());
         self.server.until("serves", Probe::serves).await;
@@ -124,7 +125,8 @@ async fn a_database_that_is_ahead_of_its_wal_keeps_all_of_its_data() {
     for minor in super::super::server::minors() {
         let mut copy = LastCopy::new(minor, &[]).await;
         copy.damage(OLDER_WAL);
-        assert!(copy.recover("an older WAL").await.contains("the WAL ends before the database"));
+        let log = copy.recover("an older WAL").await;
+        assert!(log.contains("the WAL ends before the database") && log.contains(AFTER_WAL_REPAIR), "{log}");
         assert!(!copy.server.data().join("member/wal.replaced").exists());
         copy.takes_a_new_member().await;
 
@@ -149,7 +151,7 @@ mod slow {
             let mut copy = LastCopy::new(minor, &["--snapshot-count=100"]).await;
             // Its commit index is behind the database, because etcd writes the hard state only with the next entry.
             copy.damage("true");
-            assert!(!copy.recover("a whole WAL").await.contains("continues from its database"));
+            assert!(!copy.recover("a whole WAL").await.contains(AFTER_WAL_REPAIR));
             for (fault, script) in [
                 ("no WAL", "rm -r data/member/wal"),
                 ("no raft snapshot", "rm data/member/snap/*.snap && cp older-db data/member/snap/db"),
