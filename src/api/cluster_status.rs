@@ -230,7 +230,7 @@ pub struct RetryStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaits: Option<RetryAwaits>,
 
-    /// How long a trial Pod has waited for its node. In an outage, a member's Pod with the spec gets twice that time.
+    /// How long a trial Pod has waited for its node. In an outage, a member's Pod gets twice that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_wait_seconds: Option<i64>,
 }
@@ -489,7 +489,7 @@ pub struct RecoveryStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision_not_raised: Option<String>,
 
-    /// Whether the survivor's volume has a damaged WAL in member/wal.damaged. The recovered data may lack writes that only that WAL had.
+    /// Whether the survivor has continued from its database, because its WAL was damaged or incomplete. Its last writes may be lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub damaged_wal: bool,
 

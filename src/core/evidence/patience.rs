@@ -62,7 +62,9 @@ pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodVi
         true => for_slow_pod(s, m).max(node_wait),
         false if pod.node.is_none() => for_blocked_pod(s, m).max(trial_pod::time_for_node(s, m)),
         // Its failure may pass, and the next Pod would need a slow setup again.
-        false if pod.ip.is_some() => for_blocked_pod(s, m).max((m.starts.setup + node_wait) / 4),
+        false if pod.ip.is_some() => {
+            for_blocked_pod(s, m).max((m.starts.setup + m.starts.pull + node_wait) / 4)
+        }
         false => for_blocked_pod(s, m),
     };
     time.min(s.cluster.pending_timeout)

@@ -7,7 +7,7 @@ use crate::{
     disk::COPY_RATE,
     etcd::Alarm,
     health::{
-        Direction, directions, has_left_good, has_new_settings, has_target, is_excused, injected_unready_for,
+        Direction, directions, has_left_good, has_new_settings, has_target, injected_unready_for, is_excused,
         is_on_trial, unready_injected, unready_sidecar,
     },
     lost::lost_volume,

@@ -15,6 +15,8 @@ pub struct Starts {
     /// How long a Pod takes from its node to its address, as for a volume or a first pull. The shorter of the last two, because
     /// one may have hung.
     pub setup: Duration,
+    /// How long its present Pod has had its IP and waited, as for an image, before it last showed a failure.
+    pub pull: Duration,
     /// How long its present Pod has waited for its node.
     pub node_wait: Duration,
     /// When the member got its present revision. None if it had it before.

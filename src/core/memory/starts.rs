@@ -103,6 +103,13 @@ impl StartsWatch {
             let waited = unscheduled_since.filter(|_| pod.node.is_some());
             self.seen.node_wait = waited.map_or(Duration::ZERO, |since| now.since(since));
         }
+        match &same {
+            None => self.seen.pull = Duration::ZERO,
+            Some(last) if last.has_ip && last.quiet_since.is_some() && pod.is_blocked() => {
+                self.seen.pull = quiet_for
+            }
+            Some(_) => {}
+        }
         let hung = hung.filter(|_| same.is_some());
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
         if pod.ip.is_some() && !same.as_ref().is_some_and(|last| last.has_ip) {

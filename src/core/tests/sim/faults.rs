@@ -598,8 +598,10 @@ impl World {
             self.remove_pod(m);
             return true;
         }
-        let has_new_spec = |o: &MemberObj| on_delete || o.view.permit.is_some() || (o.view.adopted && has_target(o.m));
-        let unexplained = self.server.members.iter().find(|o| has_new_spec(o) && crashes(o, &first)).map(|o| o.m);
+        let has_new_spec =
+            |o: &MemberObj| on_delete || o.view.permit.is_some() || (o.view.adopted && has_target(o.m));
+        let unexplained =
+            self.server.members.iter().find(|o| has_new_spec(o) && crashes(o, &first)).map(|o| o.m);
         if let Some(m) = unexplained.filter(|_| self.recoverable()) {
             self.log(|| {
                 format!("person: deletes EtcdMember m{m}, whose volume is at fault and not its new spec")
