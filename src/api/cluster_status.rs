@@ -230,7 +230,7 @@ pub struct RetryStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaits: Option<RetryAwaits>,
 
-    /// How long a trial Pod has waited for its node. In an outage, a member's Pod gets twice that time.
+    /// How long a trial Pod has waited for its node. In an outage, a member's Pod with the spec gets twice that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_wait_seconds: Option<i64>,
 }

@@ -59,7 +59,7 @@ pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodVi
         if pod.awaits_injected.is_some() { Duration::ZERO } else { trial_pod::next_node_wait(s, m) };
     let time = match is_hurried(s, m) && !pod.is_blocked() {
         true if is_slow_with_any_revision(s, m, pod) => s.cluster.pending_timeout,
-        true => for_slow_pod(s, m).max(node_wait),
+        true => for_slow_pod(s, m, node_wait),
         false if pod.node.is_none() => for_blocked_pod(s, m).max(trial_pod::time_for_node(s, m)),
         // Its failure may pass, and the next Pod would need a slow setup again.
         false if pod.ip.is_some() => {
@@ -91,7 +91,7 @@ fn is_slow_with_any_revision(s: &ClusterSituation, m: &MemberFacts, pod: &PodVie
 /// The time of a member that runs without serving.
 pub(super) fn for_running_etcd(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     if is_hurried(s, m) {
-        for_slow_pod(s, m).min(s.cluster.pending_timeout.max(STUCK))
+        for_slow_pod(s, m, Duration::ZERO).min(s.cluster.pending_timeout.max(STUCK))
     } else if m.member.permit.is_some() || m.probe.status().is_some() {
         for_link(s)
     } else {
@@ -117,7 +117,7 @@ pub(super) fn for_link(s: &ClusterSituation) -> Duration {
 
 /// In an outage, the time of a Pod that shows no failure: it may be slow, or hang. It gets a minute, and four times as long for each
 /// such Pod that this outage has given up before. So a slow Pod starts in the end.
-fn for_slow_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
+fn for_slow_pod(s: &ClusterSituation, m: &MemberFacts, at_least: Duration) -> Duration {
     // Of one or two voters, each attempt stops writes. So its first Pod gets more, unless the old labels and annotations may need a
     // turn too. That doubles with each retry after a Pod that was given up.
     let good = s.cluster.recorded.last_good.as_deref();
@@ -129,5 +129,5 @@ fn for_slow_pod(s: &ClusterSituation, m: &MemberFacts) -> Duration {
         STUCK
     };
     let given_up = s.voters().flat_map(|voter| &voter.starts.given_up);
-    given_up.filter(|at| Some(**at) <= m.no_progress_since).fold(first, |time, _| time.saturating_mul(4))
+    given_up.filter(|at| Some(**at) <= m.no_progress_since).fold(first.max(at_least), |time, _| time.saturating_mul(4))
 }

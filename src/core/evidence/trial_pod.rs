@@ -80,7 +80,7 @@ pub(crate) fn node_wait(s: &ClusterSituation) -> Option<Duration> {
     pod(s)?.node.as_ref().map(|_| Duration::from_secs(s.now.since(created).as_secs()))
 }
 
-/// How long the member's next Pod would wait for a node, if both its present Pod and the trial Pod have had to.
+/// How long the member's next Pod would wait for a node, if both its last Pod and the trial Pod have had to.
 pub(super) fn next_node_wait(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     retry(s).and_then(|retry| retry.node_wait).unwrap_or_default().min(m.starts.node_wait)
 }
@@ -103,21 +103,20 @@ fn watches_for_node(s: &ClusterSituation) -> bool {
 /// The time of a voter's Pod without a node in an outage, if that is more than a turn. A platform may take minutes to provide a node for
 /// each Pod, and begin anew with the next Pod.
 ///
-/// A Pod with the last good revision stays while the trial Pod has no node either. From then on, every Pod gets twice the time
-/// that the trial Pod took.
+/// A Pod with the last good revision stays while the trial Pod has no node either, and then for as long as nodes are known to
+/// take. A Pod with the target gets twice the time that the trial Pod took.
 pub(super) fn time_for_node(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     let timeout = s.cluster.pending_timeout;
     if !lacks_quorum(s) || !awaits_any_node(s, m) {
         return Duration::ZERO;
     }
-    let took = retry(s).and_then(|retry| retry.node_wait);
-    if took.is_some() || has_new_settings(s, m) {
-        let is_hopeless = s.nodes.none_for_target && has_new_settings(s, m);
-        return took.filter(|took| *took < timeout && !is_hopeless).unwrap_or_default() * 2;
+    if has_new_settings(s, m) {
+        let took = retry(s).and_then(|retry| retry.node_wait);
+        return took.filter(|took| *took < timeout && !s.nodes.none_for_target).unwrap_or_default() * 2;
     }
     let can_tell = member(s).map_or_else(
         || !s.in_backoff.contains(&BackoffKey::WaitingMember),
         |trial| !trial.is_refused() && !is_kept_out(s),
     );
-    if is_possible(s) && watches_for_node(s) && can_tell { timeout } else { Duration::ZERO }
+    if is_possible(s) && watches_for_node(s) && can_tell { timeout } else { next_node_wait(s, m) * 2 }
 }

@@ -17,7 +17,7 @@ pub struct Starts {
     pub setup: Duration,
     /// How long its present Pod has had its IP and waited, as for an image, before it last showed a failure.
     pub pull: Duration,
-    /// How long its present Pod has waited for its node.
+    /// How long the last of its Pods that got a node has waited for it.
     pub node_wait: Duration,
     /// When the member got its present revision. None if it had it before.
     pub revised: Option<Time>,

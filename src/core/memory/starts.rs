@@ -99,9 +99,8 @@ impl StartsWatch {
             self.seen.ran_out_of_memory |= is_out_of_memory;
         }
         let unscheduled_since = same.as_ref().and_then(|last| last.unscheduled_since);
-        if same.is_none() || unscheduled_since.is_some() {
-            let waited = unscheduled_since.filter(|_| pod.node.is_some());
-            self.seen.node_wait = waited.map_or(Duration::ZERO, |since| now.since(since));
+        if pod.node.is_some() && (same.is_none() || unscheduled_since.is_some()) {
+            self.seen.node_wait = unscheduled_since.map_or(Duration::ZERO, |since| now.since(since));
         }
         match &same {
             None => self.seen.pull = Duration::ZERO,
