@@ -129,5 +129,7 @@ fn for_slow_pod(s: &ClusterSituation, m: &MemberFacts, at_least: Duration) -> Du
         STUCK
     };
     let given_up = s.voters().flat_map(|voter| &voter.starts.given_up);
-    given_up.filter(|at| Some(**at) <= m.no_progress_since).fold(first.max(at_least), |time, _| time.saturating_mul(4))
+    given_up
+        .filter(|at| Some(**at) <= m.no_progress_since)
+        .fold(first.max(at_least), |time, _| time.saturating_mul(4))
 }

@@ -5,8 +5,12 @@ use crate::{
     etcd::Alarm,
     evidence::lost_copy,
     guard::Change,
-    health::{awaits_growth, awaits_successor, is_on_probation, is_young, unready_sidecar},
+    health::{
+        awaits_growth, awaits_successor, fallback, has_new_settings, is_on_probation, is_young,
+        unready_sidecar,
+    },
     reason::Reason,
+    record::{Awaits, Retry},
     running::{awaits_restarted, has_come_back, is_needed_for_quorum, is_out, predates_spec},
     situation::{ClusterSituation, MemberFacts, MemberSituation, RestartMethod},
     topics::resources::{dry_run, pdb},
@@ -30,7 +34,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     let grows_first = !cures && awaits_growth(s, !permit.was_down());
     // The guard would refuse it, while its permit keeps the cure from the others.
     let goes_later = !cures && awaits_successor(s, m);
-    let waits = (edited || is_second || grows_first || goes_later)
+    let waits = (edited || is_second || grows_first || goes_later || is_retried_in_vain(s, m))
         && stays_due
         && predates_spec(m, pod)
         && m.probe.serves();
@@ -73,6 +77,20 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     } else {
         RestartMethod::AwaitPdb
     }
+}
+
+/// Whether an outage has begun a retry on this member, and has ended before its restart. With one or two voters, that restart would
+/// stop writes again.
+fn is_retried_in_vain(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let lacks_evidence = |retry: Retry| retry.awaits.is_some_and(|awaits| awaits != Awaits::Nothing);
+    let is_other = |voter: &&MemberFacts| voter.member.uid != m.member.uid;
+    m.member.permit.as_ref().is_some_and(|permit| permit.was_down() && permit.changes_revision())
+        && fallback(s).is_some_and(|good| {
+            good.retry.is_some_and(lacks_evidence) && good.blueprint.differs_reversibly(&m.member.blueprint)
+        })
+        && !s.has_spare_voter()
+        && s.takes_writes()
+        && !s.voters().filter(is_other).any(|other| has_new_settings(s, other))
 }
 
 /// Replaces the Pod that the permit names, and clears the permit once a new Pod serves.
