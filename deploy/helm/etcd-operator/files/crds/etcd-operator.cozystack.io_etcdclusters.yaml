@@ -3533,7 +3533,7 @@ spec:
                     format: date-time
                     type: string
                   damagedWal:
-                    description: Whether the survivor's volume has a damaged WAL in member/wal.damaged. The recovered data may lack writes that only that WAL had.
+                    description: Whether the survivor has continued from its database, because its WAL was damaged or incomplete. Its last writes may be lost.
                     type: boolean
                   ended:
                     description: When the recovery ended.
