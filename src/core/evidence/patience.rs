@@ -61,9 +61,10 @@ pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodVi
         true if is_slow_with_any_revision(s, m, pod) => s.cluster.pending_timeout,
         true => for_slow_pod(s, m, node_wait),
         false if pod.node.is_none() => for_blocked_pod(s, m).max(trial_pod::time_for_node(s, m)),
-        // Its failure may pass, and the next Pod would need a slow setup again.
+        // Its failure may pass, and the next Pod would need a slow setup again. It gets a quarter of that, and half in later retries.
         false if pod.ip.is_some() => {
-            for_blocked_pod(s, m).max((m.starts.setup + m.starts.pull + node_wait) / 4)
+            let setup = m.starts.setup + m.starts.pull + node_wait;
+            for_blocked_pod(s, m).max(setup / if retry_factor(s) > 2 { 2 } else { 4 })
         }
         false => for_blocked_pod(s, m),
     };

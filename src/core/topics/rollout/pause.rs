@@ -11,7 +11,7 @@ use super::{
 use crate::{
     health::unready_injected,
     record::{Awaits, LastGood, Retry, Rollback},
-    running::{is_up, runs_elsewhere, stalled_for},
+    running::{runs_elsewhere, stalled_for},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Permit},
     state::MemberState,
@@ -87,7 +87,7 @@ fn requested(s: &ClusterSituation, good: &LastGood) -> Option<Retry> {
         after: whole_seconds(s.now),
         crashed: Some(false),
         awaits: None,
-        node_wait: None,
+        node_wait: good.retry.and_then(|retry| retry.node_wait),
     })
 }
 
@@ -115,7 +115,7 @@ fn may_be_own_fault(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_slow =
         |pod: &PodView| !pod.is_blocked() && !pod.has_run() && stalled_for(s, m) < s.cluster.pending_timeout;
     m.pod.present().is_some_and(is_slow)
-        || (!m.crashes() && !is_up(m) && runs_elsewhere(s, m))
+        || (!m.crashes() && runs_elsewhere(s, m))
         || matches!(m.trouble(), Some(PodFailure::Unschedulable(why)) if why.volume_node_conflict)
 }
 

@@ -35,8 +35,12 @@ pub(super) fn record(s: &ClusterSituation, retry: Retry) -> Retry {
             Some(Awaits::SpareVoter) => can_spare,
             Some(Awaits::Request | Awaits::Nothing) | None => false,
         };
+    // The voters' Pods may be what keeps a new member out, and no trial Pod is created beside that member.
+    let is_kept_out = |m: &MemberFacts| !s.is_voter(m) && m.is_kept_out();
+    let needs_voter =
+        can_spare && trial_pod::awaits(s) == Some(Awaits::TrialPod) && s.staying().any(is_kept_out);
     Retry {
-        awaits: if is_due { Some(Awaits::Nothing) } else { retry.awaits },
+        awaits: if is_due || needs_voter { Some(Awaits::Nothing) } else { retry.awaits },
         node_wait: retry.node_wait.or_else(|| trial_pod::node_wait(s)),
         ..retry
     }
