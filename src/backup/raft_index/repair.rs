@@ -10,7 +10,7 @@
 use std::{
     fs::{self, File},
     io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use etcd_operator_core::ids::ClusterId;
@@ -82,7 +82,7 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     // Only a voter is recovered, but etcd before 3.5.20 does not write a promotion to the database.
     members.promote(ids.member);
     if members.has_one_voter() {
-        wal = Wal::read_of_only_voter(&folder, index)?;
+        wal.commit_all();
     }
     let (term, conf_state) = (term.max(1), members.encode_conf_state());
     let metadata = Metadata { conf_state: conf_state.clone(), index, term };
@@ -92,9 +92,7 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
 
     // Damage may hide the record that commits later entries.
     let may_lose = reached < wal.commit() || wal.is_damaged();
-    // The WAL that an earlier attempt has kept is the original.
-    let has_original = was_repaired(member) && member.join(DAMAGED_WAL).try_exists()?;
-    let old = member.join(if may_lose && !has_original { DAMAGED_WAL } else { REPLACED_WAL });
+    let old = if may_lose { name_damaged_wal(member) } else { member.join(REPLACED_WAL) };
     File::create(member.join(REPAIRED))?;
     if folder.try_exists()? {
         unless_absent(fs::remove_dir_all(&old))?;
@@ -104,9 +102,19 @@ pub(crate) fn repair(member: &Path, identity: &Identity<'_>) -> io::Result<Optio
     File::open(member)?.sync_all()?;
     let done = format!("the WAL {fault}, so the member continues from its database, at index {reached}");
     Ok(Some(match may_lose {
-        true => format!("{done}. Later entries may be lost. {DAMAGED_WAL} has what is left of them"),
+        true => format!("{done}. Later entries may be lost. {} has what is left of them", old.display()),
         false => done,
     }))
+}
+
+/// A free name for a damaged WAL. One that an earlier repair has kept may be the only copy of its entries.
+fn name_damaged_wal(member: &Path) -> PathBuf {
+    let (mut path, mut number) = (member.join(DAMAGED_WAL), 1);
+    while path.exists() {
+        number += 1;
+        path = member.join(format!("{DAMAGED_WAL}.{number}"));
+    }
+    path
 }
 
 /// Whether this recovery has repaired the WAL, also in an earlier attempt.

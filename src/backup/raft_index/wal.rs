@@ -86,7 +86,8 @@ pub(super) struct Wal {
     /// The encoded entries that were asked for, by index.
     kept: BTreeMap<u64, Vec<u8>>,
     is_damaged: bool,
-    is_of_only_voter: bool,
+    /// Whether the last record that was read is damaged.
+    ends_in_damage: bool,
     crc: u32,
     /// The last file, and where its last record ends.
     path: PathBuf,
@@ -107,40 +108,26 @@ impl Wal {
 
     /// Keeps the entries after `index` for [`Self::rewrite`]. A damaged record is skipped.
     pub(super) fn read_entries_after(folder: &Path, index: u64) -> io::Result<Self> {
-        Self::default().read_files(folder, index)
-    }
-
-    /// Likewise, and commits every entry, as an only voter does when it starts. It acknowledges a write before its WAL records the commit.
-    pub(super) fn read_of_only_voter(folder: &Path, index: u64) -> io::Result<Self> {
-        let mut wal = Self { is_of_only_voter: true, ..Self::default() }.read_files(folder, index)?;
-        wal.state.commit = wal.kept.keys().copied().fold(wal.state.commit, u64::max);
-        Ok(wal)
-    }
-
-    fn read_files(mut self, folder: &Path, index: u64) -> io::Result<Self> {
         let files = unless_absent(fs::read_dir(folder))?.into_iter().flatten();
         let mut paths = files.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
         paths.sort();
+        let mut wal = Self::default();
         for path in paths {
             let mut file = BufReader::new(File::open(&path)?);
             let mut left = file.get_ref().metadata()?.len();
-            (self.path, self.end) = (path, 0);
+            (wal.path, wal.end) = (path, 0);
             while let Some((record, mut bytes)) = next_record(&mut file, left)? {
                 if record.is_none() {
-                    bytes = skip_damage(&mut file, self.end)?;
+                    bytes = skip_damage(&mut file, wal.end)?;
                 }
-                (left, self.end) = (left.saturating_sub(bytes), self.end + bytes);
-                if record.and_then(|record| self.take(record, index)).is_none() {
-                    self.is_damaged = true;
-                    // With the lost record, another leader may have replaced an entry that was not committed.
-                    if !self.is_of_only_voter {
-                        self.kept.split_off(&self.state.commit.saturating_add(1));
-                    }
+                (left, wal.end) = (left.saturating_sub(bytes), wal.end + bytes);
+                if record.and_then(|record| wal.take(record, index)).is_none() {
+                    (wal.is_damaged, wal.ends_in_damage) = (true, true);
                 }
             }
         }
-        Ok(self)
+        Ok(wal)
     }
 
     /// None if the record is damaged, or the one before it is missing.
@@ -149,6 +136,10 @@ impl Wal {
         // The files before the first one have been purged.
         if record.crc != crc(before, &record.data) && !(record.kind == CRC && before == 0) {
             return None;
+        }
+        // The lost record may have replaced an entry that was not committed. At the end of the WAL it is a torn write instead.
+        if std::mem::take(&mut self.ends_in_damage) {
+            self.kept.split_off(&self.state.commit.saturating_add(1));
         }
         match record.kind {
             METADATA => self.ids = Some(Ids::decode(&*record.data).ok()?),
@@ -205,6 +196,11 @@ impl Wal {
         let records = head.into_iter().chain(entries.map(|entry| (ENTRY, entry.clone())));
         let frames = frames(0, records.chain([(STATE, state.encode_to_vec())]));
         write(folder, &format!("{0:016x}-{0:016x}.wal", 0), &frames).map(|()| commit)
+    }
+
+    /// Commits every entry, as an only voter does when it starts. It acknowledges a write before its WAL records the commit.
+    pub(super) fn commit_all(&mut self) {
+        self.state.commit = self.kept.keys().copied().fold(self.state.commit, u64::max);
     }
 
     pub(super) fn ids(&self) -> Option<Ids> {
@@ -364,11 +360,9 @@ mod tests {
         file[512..1_024].fill(0);
         // A torn record.
         file.extend([0xff; 8]);
-        let start = Snapshot { index: 50, term: 1, conf_state: None };
-        assert_eq!(parse(&file, 50).rewrite(folder.path(), Ids::default(), &start).unwrap(), 99);
-        let old = tempfile::tempdir().unwrap();
-        fs::write(old.path().join("0-0.wal"), file).unwrap();
-        let wal = Wal::read_of_only_voter(old.path(), 50).unwrap();
+        let (mut wal, start) = (parse(&file, 50), Snapshot { index: 50, term: 1, conf_state: None });
+        assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 99);
+        wal.commit_all();
         assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 100);
     }
 

@@ -86,7 +86,10 @@ fn is_retried_in_vain(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_other = |voter: &&MemberFacts| voter.member.uid != m.member.uid;
     m.member.permit.as_ref().is_some_and(|permit| permit.was_down() && permit.changes_revision())
         && fallback(s).is_some_and(|good| {
-            good.retry.is_some_and(lacks_evidence) && good.blueprint.differs_reversibly(&m.member.blueprint)
+            let is_requested = good.resumed.as_ref().is_some_and(|pause| pause.restart != s.cluster.restart);
+            !is_requested
+                && good.retry.is_some_and(lacks_evidence)
+                && good.blueprint.differs_reversibly(&m.member.blueprint)
         })
         && !s.has_spare_voter()
         && s.takes_writes()

@@ -154,6 +154,7 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
         restarted: s.is_voter(m) && is_restarted(s, m),
         crashed: health::has_crashed(s, m),
         unconfirmed: m.is_unconfirmed(),
+        withdrawn: has_outdated_pod(m),
         held: false,
     };
     Entry { seen, update, is_outdated: due.is_some(), hold: holds::first(s, &update) }

@@ -80,6 +80,8 @@ pub(super) struct Member {
     pub crashed: bool,
     /// Whether it was adopted, and etcd has not answered in it since.
     pub unconfirmed: bool,
+    /// Whether it keeps a Pod that is older than its spec, without a permit.
+    pub withdrawn: bool,
     /// Whether a check in `holds.rs` says "not yet".
     pub held: bool,
 }
@@ -203,6 +205,11 @@ impl Member {
         matches!(self.state, Failed(_) | Impaired(_) | Refused)
     }
 
+    /// Whether no restart has given it the target.
+    fn is_untried(&self) -> bool {
+        self.revision == LastGood || self.withdrawn
+    }
+
     /// Whether etcd runs with the member's revision.
     fn has_started(&self) -> bool {
         let keeps_revision = self.state == Permitted { changes_revision: false };
@@ -230,13 +237,13 @@ impl Rollout<'_> {
 
     /// A retry that began for a member that was down ends when that member is back.
     fn pause_without_evidence(&self) -> Option<Step> {
-        let is_back = |m: &Member| m.revision != Target && matches!(m.state, Healthy | Starting);
+        let is_back = |m: &Member| m.is_untried() && matches!(m.state, Healthy | Starting);
         (self.lacks_evidence() && self.members.iter().all(is_back)).then_some(Step::PauseAgain)
     }
 
     /// Whether no voter has the target in a retry, and nothing warrants a restart for it.
     fn lacks_evidence(&self) -> bool {
-        let is_untried = self.voters().all(|(_, m)| m.revision != Target);
+        let is_untried = self.voters().all(|(_, m)| m.is_untried());
         self.phase == Retry && self.service == Service::Writes && !self.may_retry && is_untried
     }
 

@@ -14,6 +14,7 @@ fn a_member_that_has_come_back_gets_the_target_before_the_next_pause() {
         restarted: true,
         crashed: false,
         unconfirmed: false,
+        withdrawn: false,
         held: false,
     };
     let decide_with = |second: Member| {
@@ -44,6 +45,7 @@ fn the_last_adopted_voter_goes_back_once_the_others_serve() {
         restarted: false,
         crashed: false,
         unconfirmed: state != Healthy,
+        withdrawn: false,
         held: false,
     };
     let decide_with = |second: Revision| {
