@@ -90,7 +90,9 @@ fn serving_since(m: &MemberFacts) -> Option<Time> {
 
 /// Both directions of each link between serving voters.
 pub(crate) fn directions(s: &ClusterSituation) -> impl Iterator<Item = Direction<'_>> {
-    s.voters().flat_map(|from| s.voters().filter_map(move |to| Direction::between(from, to)))
+    let voters = Vec::from_iter(s.voters().filter(|m| m.probe.serves()));
+    let n = voters.len();
+    (0..n * n).filter_map(move |pair| Direction::between(voters[pair / n], voters[pair % n]))
 }
 
 /// The links in `recorded` and those that `breaks`, until etcd's prober confirms them or an end is no voter any more. So neither

@@ -59,12 +59,15 @@ pub(super) fn for_pending_pod(s: &ClusterSituation, m: &MemberFacts, pod: &PodVi
         if pod.awaits_injected.is_some() { Duration::ZERO } else { trial_pod::next_node_wait(s, m) };
     let time = match is_hurried(s, m) && !pod.is_blocked() {
         true if is_slow_with_any_revision(s, m, pod) => s.cluster.pending_timeout,
+        true if pod.ip.is_some() => for_slow_pod(s, m, node_wait).max(m.starts.pull * 5 / 4),
         true => for_slow_pod(s, m, node_wait),
         false if pod.node.is_none() => for_blocked_pod(s, m).max(trial_pod::time_for_node(s, m)),
-        // Its failure may pass, and the next Pod would need a slow setup again. It gets a quarter of that, and half in later retries.
+        // Its failure may pass, and the next Pod would need a slow setup again. It gets a quarter of that, half in later retries,
+        // and all of it if the failure has passed elsewhere.
         false if pod.ip.is_some() => {
             let setup = m.starts.setup + m.starts.pull + node_wait;
-            for_blocked_pod(s, m).max(setup / if retry_factor(s) > 2 { 2 } else { 4 })
+            let part = if retry_factor(s) > 2 { 2 } else { 4 };
+            for_blocked_pod(s, m).max(if waits_for_what_another_has_got(s, m) { setup } else { setup / part })
         }
         false => for_blocked_pod(s, m),
     };

@@ -8,7 +8,7 @@ use crate::{
     backoff::BackoffKey,
     health::has_new_settings,
     record::{Awaits, Recovery, Retry, names_priority_class},
-    running::{lacks_quorum, stalled_for},
+    running::{STUCK, lacks_quorum, stalled_for},
     situation::{ClusterSituation, MemberFacts},
     view::{PodFailure, PodView},
 };
@@ -92,12 +92,19 @@ fn awaits_any_node(s: &ClusterSituation, m: &MemberFacts) -> bool {
         && !matches!(m.trouble(), Some(PodFailure::Unschedulable(why)) if why.volume_node_conflict)
 }
 
+/// Whether a quorum has served for a minute. etcd with too little memory serves for a moment.
+fn has_lasting_quorum(s: &ClusterSituation) -> bool {
+    s.is_quorum(|m| m.serving_since.is_some_and(|since| s.now.since(since) >= STUCK))
+}
+
 /// Whether the trial Pod waits for a node in an outage, so that the voters need not give up their Pods to try the target. It goes on
-/// waiting when they have their nodes, because the last good revision may still fail.
+/// waiting until a quorum lasts, because the last good revision may still fail.
 fn watches_for_node(s: &ClusterSituation) -> bool {
     retry(s).is_some_and(|retry| retry.node_wait.is_none())
-        && lacks_quorum(s)
-        && (member(s).is_some() || s.voters().any(|m| !has_new_settings(s, m) && awaits_any_node(s, m)))
+        && match member(s) {
+            Some(_) => !has_lasting_quorum(s),
+            None => lacks_quorum(s) && s.voters().any(|m| !has_new_settings(s, m) && awaits_any_node(s, m)),
+        }
 }
 
 /// The time of a voter's Pod without a node in an outage, if that is more than a turn. A platform may take minutes to provide a node for
@@ -107,7 +114,7 @@ fn watches_for_node(s: &ClusterSituation) -> bool {
 /// take. A Pod with the target gets twice the time that the trial Pod took.
 pub(super) fn time_for_node(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     let timeout = s.cluster.pending_timeout;
-    if !lacks_quorum(s) || !awaits_any_node(s, m) {
+    if has_lasting_quorum(s) || !awaits_any_node(s, m) {
         return Duration::ZERO;
     }
     if has_new_settings(s, m) {

@@ -1,5 +1,7 @@
 //! What etcd reports about itself: the member list, each member's Status, and the errors of its calls.
 
+use std::cmp::Ordering;
+
 use crate::{
     ids::{ClusterId, MemberId, MemberName, PeerUrl},
     time::Time,
@@ -110,9 +112,13 @@ impl PeerUrl {
         let has = |both: &str, one: &str| {
             let is_first = || both.strip_prefix(one).is_some_and(|rest| rest.starts_with(','));
             let is_last = || both.strip_suffix(one).is_some_and(|rest| rest.ends_with(','));
-            both.len() > one.len() && (is_first() || is_last())
+            is_first() || is_last()
         };
-        self == other || has(&self.0, &other.0) || has(&other.0, &self.0)
+        match self.0.len().cmp(&other.0.len()) {
+            Ordering::Equal => self == other,
+            Ordering::Greater => has(&self.0, &other.0),
+            Ordering::Less => has(&other.0, &self.0),
+        }
     }
 
     /// The entries of `--initial-cluster` for the member with this name.

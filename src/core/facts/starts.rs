@@ -15,7 +15,7 @@ pub struct Starts {
     /// How long a Pod takes from its node to its address, as for a volume or a first pull. The shorter of the last two, because
     /// one may have hung.
     pub setup: Duration,
-    /// How long its present Pod has had its IP and waited, as for an image, before it last showed a failure.
+    /// How long the last of its Pods to start or to show a failure had had its IP by then, as for an image pull.
     pub pull: Duration,
     /// How long the last of its Pods that got a node has waited for it.
     pub node_wait: Duration,

@@ -32,6 +32,8 @@ struct WatchedPod {
     made_from: u64,
     restarts: u32,
     has_ip: bool,
+    /// How long it has waited, while it has an IP, shows no failure and etcd has not started.
+    pull: Option<Duration>,
     /// Since when it has been seen without a node.
     unscheduled_since: Option<Time>,
     /// The hash of its revision, if it was seen with its member's spec. A new quota does not change that.
@@ -102,13 +104,10 @@ impl StartsWatch {
         if pod.node.is_some() && (same.is_none() || unscheduled_since.is_some()) {
             self.seen.node_wait = unscheduled_since.map_or(Duration::ZERO, |since| now.since(since));
         }
-        match &same {
-            None => self.seen.pull = Duration::ZERO,
-            Some(last) if last.has_ip && last.quiet_since.is_some() && pod.is_blocked() => {
-                self.seen.pull = quiet_for
-            }
-            Some(_) => {}
-        }
+        // etcd may answer before the Pod's status shows its start, so the longest wait counts.
+        let pull = same.as_ref().and_then(|last| Some(last.pull?.max(quiet_for)));
+        let has_pulled = pod.is_blocked() || pod.has_run() || pod.restarts > 0;
+        self.seen.pull = pull.filter(|_| has_pulled).unwrap_or(self.seen.pull);
         let hung = hung.filter(|_| same.is_some());
         let quiet_since = stalled_since.filter(|_| !pod.is_blocked());
         if pod.ip.is_some() && !same.as_ref().is_some_and(|last| last.has_ip) {
@@ -120,6 +119,7 @@ impl StartsWatch {
             made_from: pod.made_from,
             restarts: pod.restarts,
             has_ip: pod.ip.is_some(),
+            pull: (pod.ip.is_some() && !has_pulled).then(|| pull.unwrap_or_default()),
             unscheduled_since: pod.node.is_none().then(|| unscheduled_since.unwrap_or(now)),
             revision: of_pod,
             quiet_since,

@@ -276,14 +276,23 @@ impl World {
         self.server.edit_cluster(|c| c.view.pending_timeout = Duration::from_secs(300));
     }
 
+    /// The flaw of these settings in a cluster of the wanted size.
+    fn lasting_flaw(&self, spec: &Blueprint) -> Option<Flaw> {
+        let replicas = self.server.cluster.as_ref().unwrap().view.replicas;
+        self.flaw(spec).filter(|flaw| *flaw != Flaw::RefusesPeers || replicas > 1)
+    }
+
+    pub(crate) fn must_arrive(&self, spec: &Blueprint) -> bool {
+        self.lasting_flaw(spec).is_none() && self.refusal(0, spec).is_none()
+    }
+
     pub(crate) fn has_converged(&mut self) -> bool {
         let (spec, takes_writes) = (self.spec(), self.try_write());
         let (cluster, etcd) = (
             &self.server.cluster.as_ref().unwrap().view,
             &self.etcd.instances[self.main_instance().unwrap()],
         );
-        let flaw = self.flaw(&spec).filter(|flaw| *flaw != Flaw::RefusesPeers || cluster.replicas > 1);
-        let must_arrive = flaw.is_none() && self.refusal(0, &spec).is_none();
+        let (flaw, must_arrive) = (self.lasting_flaw(&spec), self.must_arrive(&spec));
         let is_done = |p: &&Process| {
             let has = &self.server.pod(p.m).unwrap().made_from;
             // The operator may refuse another minor.

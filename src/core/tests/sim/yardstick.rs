@@ -240,8 +240,7 @@ impl World {
             Some(Awaits::Nothing) | None => false,
         };
         let is_calm = self.now.since(yardstick.attempts.failed_at) > FORGOTTEN;
-        if is_paused && is_asked && is_calm && self.flaw(&spec).is_none() && self.refusal(0, &spec).is_none()
-        {
+        if is_paused && is_asked && is_calm && self.must_arrive(&spec) {
             self.log(|| "user: requests a retry".into());
             self.coverage.hit("convergence", "on request");
             self.request_restart();
@@ -256,7 +255,13 @@ impl World {
             return;
         }
         self.ledger.pauses += 1;
-        let has_run = self.server.pod(m).is_some_and(|pod| pod.view.has_run() || pod.view.restarts > 0);
+        // A member whose retry was withdrawn runs in its previous Pod.
+        let has_spec =
+            |pod: &PodObj| self.server.member(m).is_some_and(|o| o.view.blueprint.pod == pod.made_from.pod);
+        let has_run = self
+            .server
+            .pod(m)
+            .is_some_and(|pod| has_spec(pod) && (pod.view.has_run() || pod.view.restarts > 0));
         let Some(load) = &mut self.load else { return };
         let attempts = &mut load.yardstick.attempts;
         (attempts.failed, attempts.failed_at) = (attempts.failed + 1, self.now);

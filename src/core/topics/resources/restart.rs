@@ -92,7 +92,7 @@ fn is_retried_in_vain(s: &ClusterSituation, m: &MemberFacts) -> bool {
                 && good.blueprint.differs_reversibly(&m.member.blueprint)
         })
         && !s.has_spare_voter()
-        && s.takes_writes()
+        && s.has_quorum()
         && !s.voters().filter(is_other).any(|other| has_new_settings(s, other))
 }
 

@@ -104,7 +104,8 @@ fn after_failure(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -
             (s.cluster.generation, attempts, whole_seconds(s.now + backoff))
         }
     };
-    let crashed = rollback::crashes_with_target(s) || before.is_some_and(|retry| retry.crashed == Some(true));
+    let crashed =
+        rollback::crashed_with_target(s).is_some() || before.is_some_and(|retry| retry.crashed == Some(true));
     let awaits = awaits(m, before.and_then(|retry| retry.awaits));
     let node_wait = before.and_then(|retry| retry.node_wait).filter(|_| may_be_own_fault(s, m));
     Retry { generation, attempts, after, crashed: Some(crashed), awaits: Some(awaits), node_wait }
@@ -122,7 +123,7 @@ fn may_be_own_fault(s: &ClusterSituation, m: &MemberFacts) -> bool {
 /// An edit is retried once at the cost of a working member, because a trial Pod may start where that member's Pod cannot.
 fn awaits(m: &MemberFacts, before: Option<Awaits>) -> Awaits {
     let was_down = m.member.permit.as_ref().is_some_and(Permit::was_down);
-    let has_run = m.pod.present().is_some_and(|pod| pod.has_run() || pod.restarts > 0) && !m.is_refused();
+    let has_run = m.pod.present().is_some_and(|pod| pod.has_run() || pod.restarts > 0);
     // The trial Pod has no volume, and would get one of the nodes that cannot mount the member's.
     let is_tied = matches!(
         m.trouble(),
@@ -133,6 +134,8 @@ fn awaits(m: &MemberFacts, before: Option<Awaits>) -> Awaits {
         Some(Awaits::Nothing) if !was_down => Awaits::Request,
         // An outage has begun this attempt, and the member has come back before its restart.
         Some(_) if !was_down && m.crashes() => Awaits::Request,
+        // Its previous Pod says nothing about the spec.
+        _ if m.is_refused() => Awaits::TrialPod,
         // An injected container may come after the one in which a trial Pod waits.
         _ if has_run || is_tied || unready_injected(m).is_some() => Awaits::SpareVoter,
         _ => Awaits::TrialPod,

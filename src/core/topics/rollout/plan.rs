@@ -54,9 +54,11 @@ fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     if let Some(m) = s.staying().find(is_due) {
         return Some(update(m, Part::Metadata, None));
     }
-    // A StorageClass that cannot expand is a common reason to leave it. But a full volume must grow, because a replacement
+    // A StorageClass that cannot expand is a common reason to leave it. But a full volume or database must grow, because a replacement
     // needs all members to serve.
-    let replaced = |m: &MemberFacts| s.cluster.is_rolling_update && is_to_be_replaced(s, m) && !m.is_down();
+    let is_stuck = s.has_alarm(Alarm::NoSpace) && s.voters().any(|m| m.is_down() && m.is_stalled());
+    let replaced =
+        |m: &MemberFacts| s.cluster.is_rolling_update && is_to_be_replaced(s, m) && !m.is_down() && !is_stuck;
     let next = s.staying().find(|m| is_smaller(target, m) && !replaced(m))?;
     // The file system of an absent member cannot grow, and in an outage each volume may be part of the cure.
     let is_outage = s.has_alarm(Alarm::NoSpace) || !s.is_quorum(|m| !m.is_down());

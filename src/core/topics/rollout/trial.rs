@@ -29,18 +29,17 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
 pub(super) fn record(s: &ClusterSituation, retry: Retry) -> Retry {
     // The third voter of a smaller cluster is only a successor.
     let can_spare = s.has_spare_voter() && s.cluster.replicas > 2 && retry.after <= s.now;
-    let is_due = s.rollback().is_some()
-        && match trial_pod::awaits(s) {
-            Some(Awaits::TrialPod) => trial_pod::has_started(s) || (can_spare && trial_pod::is_kept_out(s)),
-            Some(Awaits::SpareVoter) => can_spare,
-            Some(Awaits::Request | Awaits::Nothing) | None => false,
-        };
     // The voters' Pods may be what keeps a new member out, and no trial Pod is created beside that member.
     let is_kept_out = |m: &MemberFacts| !s.is_voter(m) && m.is_kept_out();
-    let needs_voter =
-        can_spare && trial_pod::awaits(s) == Some(Awaits::TrialPod) && s.staying().any(is_kept_out);
+    let is_due = match trial_pod::awaits(s) {
+        Some(Awaits::TrialPod) if can_spare && s.staying().any(is_kept_out) => true,
+        _ if s.rollback().is_none() => false,
+        Some(Awaits::TrialPod) => trial_pod::has_started(s) || (can_spare && trial_pod::is_kept_out(s)),
+        Some(Awaits::SpareVoter) => can_spare,
+        Some(Awaits::Request | Awaits::Nothing) | None => false,
+    };
     Retry {
-        awaits: if is_due || needs_voter { Some(Awaits::Nothing) } else { retry.awaits },
+        awaits: if is_due { Some(Awaits::Nothing) } else { retry.awaits },
         node_wait: retry.node_wait.or_else(|| trial_pod::node_wait(s)),
         ..retry
     }

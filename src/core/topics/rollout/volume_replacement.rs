@@ -109,7 +109,8 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<VolumeRep
     if recorded.is_none() && !is_edit(s, before(s)?, next) {
         return None;
     }
-    let left = || s.members.iter().filter(|m| needs_another_volume(s, m, next));
+    // A waiting member may have been admitted already.
+    let left = || s.members.iter().chain(&s.waiting).filter(|m| needs_another_volume(s, m, next));
     if let Some(unchanged) = recorded.filter(|recorded| recorded.is_for(next)) {
         // The end of a shrink lowers the quota, so it waits until the size of the data is known.
         let is_measured = !unchanged.smaller || largest_database(s).is_some();
