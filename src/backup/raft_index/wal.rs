@@ -86,7 +86,7 @@ pub(super) struct Wal {
     /// The encoded entries that were asked for, by index.
     kept: BTreeMap<u64, Vec<u8>>,
     is_damaged: bool,
-    /// Whether the last record that was read is damaged.
+    /// Whether a record is damaged since the last entry or hard state.
     ends_in_damage: bool,
     crc: u32,
     /// The last file, and where its last record ends.
@@ -137,24 +137,33 @@ impl Wal {
         if record.crc != crc(before, &record.data) && !(record.kind == CRC && before == 0) {
             return None;
         }
-        // The lost record may have replaced an entry that was not committed. At the end of the WAL it is a torn write instead.
-        if std::mem::take(&mut self.ends_in_damage) {
-            self.kept.split_off(&self.state.commit.saturating_add(1));
-        }
         match record.kind {
             METADATA => self.ids = Some(Ids::decode(&*record.data).ok()?),
             ENTRY => {
                 let entry = Entry::decode(&*record.data).ok()?;
+                self.continue_in(entry.term);
                 self.entries.push(entry);
                 self.kept.split_off(&entry.index);
                 self.kept.extend((entry.index > keep_after).then_some((entry.index, record.data)));
             }
-            STATE => self.state = State::decode(&*record.data).ok()?,
+            STATE => {
+                let state = State::decode(&*record.data).ok()?;
+                self.continue_in(state.term);
+                self.state = state;
+            }
             SNAPSHOT => self.snapshots.push(Snapshot::decode(&*record.data).ok()?),
             CRC => {}
             _ => return None,
         }
         Some(())
+    }
+
+    /// If the term has changed across a lost record, that record may have replaced the entries that were not committed.
+    fn continue_in(&mut self, term: u64) {
+        let has_new_leader = self.entries.last().is_some_and(|last| last.term != term);
+        if std::mem::take(&mut self.ends_in_damage) && has_new_leader {
+            self.kept.split_off(&self.state.commit.saturating_add(1));
+        }
     }
 
     /// Why etcd cannot replay this WAL onto a database that has applied the entry with this index and term.
@@ -364,6 +373,18 @@ mod tests {
         assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 99);
         wal.commit_all();
         assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 100);
+    }
+
+    #[test]
+    fn a_damaged_hard_state_costs_no_entry_within_one_term() {
+        let (folder, start) =
+            (tempfile::tempdir().unwrap(), Snapshot { index: 1, term: 3, conf_state: None });
+        let entries = [(3, 1), (0, 1), (3, 2), (0, 2), (3, 3), (3, 4), (0, 4)];
+        let mut file = log(&entries);
+        let state = State { term: 3, vote: 0, commit: 2 }.encode_to_vec();
+        let at = file.windows(state.len()).position(|data| data == state).unwrap();
+        file[at + 1] ^= 1;
+        assert_eq!(parse(&file, 1).rewrite(folder.path(), Ids::default(), &start).unwrap(), 4);
     }
 
     #[test]

@@ -173,11 +173,13 @@ mod slow {
             copy.recover("a damaged record before entries that only the WAL has").await;
             assert!(copy.server.data().join("member/wal.damaged").is_dir(), "damage may hide entries");
 
-            copy.damage("cp older-db data/member/snap/db");
+            // An earlier repair has kept a WAL.
+            copy.damage("cp older-db data/member/snap/db && cp -a older-wal data/member/wal.damaged");
             let (mut wal, at) = copy.offset_of("later/10");
             wal[at / 512 * 512..][..512].fill(0);
             fs::write(copy.wal(), wal).unwrap();
-            assert!(copy.recover("a sector of zeros").await.contains("wal.damaged has what is left"));
+            assert!(copy.recover("a sector of zeros").await.contains("wal.damaged.2 has what is left"));
+            shell(copy.server.dir(), "diff -r older-wal data/member/wal.damaged");
 
             // As in a Pod without the agent.
             copy.damage(OLDER_WAL);
