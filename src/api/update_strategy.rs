@@ -51,7 +51,8 @@ impl UpdateStrategy {
     /// `minReadySeconds`, or its default. etcd counts a peer as active for up to 5 s after a connection that then fails.
     #[must_use]
     pub fn min_ready(strategy: Option<&Self>) -> Duration {
-        Duration::from_secs(strategy.and_then(|s| u64::try_from(s.min_ready_seconds?).ok()).unwrap_or(10))
+        let seconds = strategy.and_then(|s| u64::try_from(s.min_ready_seconds?).ok());
+        seconds.map_or(etcd_operator_core::view::DEFAULT_MIN_READY, Duration::from_secs)
     }
 
     /// `pendingTimeoutSeconds`, or its default. A cloud may need ten minutes for a node or a volume.

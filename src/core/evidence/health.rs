@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::revoked;
 use crate::{
     facts::crash_loop::RESET_AFTER,
     ids::MemberName,
@@ -84,7 +85,7 @@ impl<'a> Direction<'a> {
     }
 }
 
-fn serving_since(m: &MemberFacts) -> Option<Time> {
+pub(super) fn serving_since(m: &MemberFacts) -> Option<Time> {
     m.serving_since.filter(|_| m.probe.serves())
 }
 
@@ -208,7 +209,7 @@ pub(crate) fn unhealthy_without<'a>(
     m: &'a MemberFacts,
     without: impl Fn(&Direction<'_>) -> bool,
 ) -> Option<Unhealthy<'a>> {
-    let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
+    let (name, min_ready) = (&m.member.name, revoked::min_ready(s));
     let Some(since) = serving_since(m) else { return Some(Unhealthy::NotServing(name)) };
     if m.pod.present().is_some_and(|pod| pod.gated) {
         return Some(Unhealthy::Gated(name));

@@ -1,10 +1,15 @@
 //! Which members may still serve access that was revoked. etcd never checks an open connection or a watch again.
 
+use std::time::Duration;
+
 use crate::{
     certificates::{CrlView, last_revocation},
+    etcd::quorum,
     reason::Reason,
+    running::has_outdated_pod,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
+    view::DEFAULT_MIN_READY,
 };
 
 /// Whether the member's Pod may have accepted a certificate that was revoked at this time.
@@ -30,6 +35,19 @@ pub(crate) fn restart_reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Re
 /// Whether the member is to restart for access that was revoked.
 pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
     restart_reason(s, m).is_some()
+}
+
+/// How long a member must be healthy before the next restart. Five restarts with `minReadySeconds` between them would leave watches
+/// open for over a minute. So its default does not apply while all Pods have the same settings, and the quorum can spare two voters.
+pub(super) fn min_ready(s: &ClusterSituation) -> Duration {
+    let is_alike = |m: &MemberFacts| {
+        !has_outdated_pod(m) && s.members.iter().all(|other| other.member.blueprint == m.member.blueprint)
+    };
+    let is_skipped = !s.cluster.recorded.revoked_pods.is_empty()
+        && s.cluster.min_ready == DEFAULT_MIN_READY
+        && s.members.iter().all(is_alike)
+        && s.voters().count() >= quorum(s.voters().count()) + 2;
+    if is_skipped { Duration::ZERO } else { s.cluster.min_ready }
 }
 
 /// The sentence that says how those members get their restart.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::{
     backoff::BackoffKey,
-    health::has_new_settings,
+    health::{has_new_settings, serving_since},
     record::{Awaits, Recovery, Retry, names_priority_class},
     running::{STUCK, lacks_quorum, stalled_for},
     situation::{ClusterSituation, MemberFacts},
@@ -94,7 +94,7 @@ fn awaits_any_node(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether a quorum has served for a minute. etcd with too little memory serves for a moment.
 fn has_lasting_quorum(s: &ClusterSituation) -> bool {
-    s.is_quorum(|m| m.serving_since.is_some_and(|since| s.now.since(since) >= STUCK))
+    s.is_quorum(|m| serving_since(m).is_some_and(|since| s.now.since(since) >= STUCK))
 }
 
 /// Whether the trial Pod waits for a node in an outage, so that the voters need not give up their Pods to try the target. It goes on

@@ -15,7 +15,8 @@ pub struct Starts {
     /// How long a Pod takes from its node to its address, as for a volume or a first pull. The shorter of the last two, because
     /// one may have hung.
     pub setup: Duration,
-    /// How long the last of its Pods to start or to show a failure had had its IP by then, as for an image pull.
+    /// How long the last of its Pods to start or to show a failure had had its IP by then, as for an image pull. Forgotten
+    /// with `given_up`.
     pub pull: Duration,
     /// How long the last of its Pods that got a node has waited for it.
     pub node_wait: Duration,

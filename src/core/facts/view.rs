@@ -17,6 +17,9 @@ use crate::{
     version::EtcdVersion,
 };
 
+/// The default of `updateStrategy.minReadySeconds`.
+pub const DEFAULT_MIN_READY: Duration = Duration::from_secs(10);
+
 /// Whether an object exists, as far as the operator knows.
 ///
 /// `Absent` may come from a stale cache. An action that relies on it is confirmed by a live read first, or is a create by

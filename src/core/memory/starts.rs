@@ -72,7 +72,7 @@ impl StartsWatch {
         let same = last.filter(|last| pod.is_some_and(|pod| pod.uid == last.uid));
         // etcd with too little memory serves for a moment.
         if self.serving_since.is_some_and(|since| now.since(since) >= STUCK) {
-            self.seen.given_up.clear();
+            (self.seen.given_up, self.seen.pull) = (Vec::new(), Duration::ZERO);
         }
         self.serving_since = serves.then(|| self.serving_since.unwrap_or(now));
         if is_outage

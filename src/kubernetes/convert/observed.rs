@@ -383,7 +383,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
             is_recovery && is_ready(object)
         },
         revision_not_raised: is_recovery.then(|| recovery::revision_not_raised(object)).flatten(),
-        has_damaged_wal: recovery::has_damaged_wal(object),
+        has_damaged_wal: is_recovery && recovery::has_damaged_wal(object),
         restoring_since: (container.filter(|_| restore.is_some()))
             .and_then(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref())
             .map(from_api),

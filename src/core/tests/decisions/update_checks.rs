@@ -166,6 +166,19 @@ fn the_next_member_waits_until_the_last_has_served_for_min_ready_seconds() {
 }
 
 #[test]
+fn five_voters_end_the_watches_of_a_revoked_permission_without_the_default_wait() {
+    for (voters, min_ready, waits) in [(5, 10, false), (5, 11, true), (4, 10, true)] {
+        let mut s = healthy(voters);
+        s.cluster.min_ready = std::time::Duration::from_secs(min_ready);
+        s.cluster.recorded.revoked_pods = [s.members[2].pod.present().unwrap().uid.clone()].into();
+        let (began, all) = (s.now, Vec::from_iter(0..voters));
+        s.members[1].serving_since = Some(began);
+        s.members.iter_mut().for_each(|m| m.peers = connected(&all, began, began));
+        assert_eq!(next(&s), (!waits).then_some(2), "{voters} voters, {min_ready} s");
+    }
+}
+
+#[test]
 fn a_permit_waits_for_a_voter_that_has_got_new_settings_since_it_was_given() {
     let mut s = edited(healthy(4));
     step(&mut s);

@@ -108,7 +108,11 @@ impl World {
         if let ApiCall::DeletePod { m, uid, .. } | ApiCall::EvictPod { m, uid } = call {
             self.check_ready(*m, uid);
             self.check_successor(*m);
-            self.check_stop(*m);
+            // Only the PDB can stop an eviction that a previous operator process has sent.
+            let is_late_eviction = self.landing_late && matches!(call, ApiCall::EvictPod { .. });
+            if !(is_late_eviction && self.server.refuses_eviction(*m)) {
+                self.check_stop(*m);
+            }
         }
         self.check_pause_write(call);
         self.check_protection(call);

@@ -346,7 +346,7 @@ impl Server {
         right
     }
 
-    fn refuses_eviction(&self, m: M) -> bool {
+    pub(crate) fn refuses_eviction(&self, m: M) -> bool {
         let selects = self.pdb.is_some_and(|b| matches!(b.state, PdbState::Present { right: true, .. }));
         self.pdb_refuses && selects && self.pod(m).is_some_and(|p| p.view.ready && p.view.voter_label)
     }

@@ -256,8 +256,7 @@ impl World {
         }
         self.ledger.pauses += 1;
         // A member whose retry was withdrawn runs in its previous Pod.
-        let has_spec =
-            |pod: &PodObj| self.server.member(m).is_some_and(|o| o.view.blueprint.pod == pod.made_from.pod);
+        let has_spec = |pod: &PodObj| self.load.is_some() && pod.made_from.pod == self.spec().pod;
         let has_run = self
             .server
             .pod(m)

@@ -56,12 +56,12 @@ fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     }
     // A StorageClass that cannot expand is a common reason to leave it. But a full volume or database must grow, because a replacement
     // needs all members to serve.
-    let is_stuck = s.has_alarm(Alarm::NoSpace) && s.voters().any(|m| m.is_down() && m.is_stalled());
+    let is_full = s.has_alarm(Alarm::NoSpace);
     let replaced =
-        |m: &MemberFacts| s.cluster.is_rolling_update && is_to_be_replaced(s, m) && !m.is_down() && !is_stuck;
+        |m: &MemberFacts| s.cluster.is_rolling_update && is_to_be_replaced(s, m) && !m.is_down() && !is_full;
     let next = s.staying().find(|m| is_smaller(target, m) && !replaced(m))?;
     // The file system of an absent member cannot grow, and in an outage each volume may be part of the cure.
-    let is_outage = s.has_alarm(Alarm::NoSpace) || !s.is_quorum(|m| !m.is_down());
+    let is_outage = is_full || !s.is_quorum(|m| !m.is_down());
     let waits = !is_outage && s.staying().any(|m| is_growing(m) && !m.is_down());
     (!waits).then(|| update(next, Part::Size, None))
 }

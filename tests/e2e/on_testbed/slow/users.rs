@@ -79,6 +79,45 @@ async fn a_deleted_client_service_returns_open_and_authentication_still_waits_fo
     scene.finish().await;
 }
 
+/// Removes all users, and waits until the watch of one of them has ended on each member.
+async fn remove_users_beside_watches(scene: &Scene) {
+    let mut watches = Vec::new();
+    for endpoint in etcd::endpoints(scene, "db", true).await.values() {
+        let mut client = etcd::client(endpoint).await.unwrap();
+        let mut watch = client.watch("/app/k", None).await.unwrap();
+        let created = watch.message().await.unwrap().unwrap();
+        assert!(created.created() && !created.canceled(), "{created:?}");
+        watches.push((client, watch));
+    }
+    let began = std::time::Instant::now();
+    scene.edit("db", json!({"spec": {"auth": {"users": []}}})).await;
+    for (_client, watch) in &mut watches {
+        let ends = async { while matches!(watch.message().await, Ok(Some(_))) {} };
+        tokio::time::timeout(LIMIT, ends).await.expect("the watch of a removed user ends");
+    }
+    println!("the last watch ended after {:?}", began.elapsed());
+}
+
+#[tokio::test]
+async fn five_members_end_the_watches_of_a_removed_user() {
+    tls::on();
+    let scene = Scene::new("users-five").await;
+    auth::wish(&scene, ROOT).await;
+    let mut auth = json!(auth::with_root());
+    auth["users"] = json!([{"name": "anyone", "roles": ["reader"]}]);
+    auth["roles"] = json!([{"name": "reader", "permissions": [{"prefix": "/app/", "access": "read"}]}]);
+    let auth = serde_json::from_value(auth).unwrap();
+    let db = spec::cluster_with("db", 5, |spec| (spec.auth, spec.update_strategy) = (Some(auth), None));
+    scene.create(&db).await;
+    converged(&scene, "db", 5, LIMIT).await;
+    wait_condition_within(&scene, "db", [USERS_READY, "True", "UsersApplied", ""], LIMIT).await;
+    let pods = History::<Pod>::start(scene.api()).await;
+    remove_users_beside_watches(&scene).await;
+    converged(&scene, "db", 5, LIMIT).await;
+    assert_eq!(pods.objects(), 10, "each member has restarted once");
+    scene.finish().await;
+}
+
 mod smoke {
     use super::*;
 
@@ -129,21 +168,7 @@ mod smoke {
 
         assert_eq!(pods.objects(), 3, "new users and passwords restart no member");
 
-        let mut watches = Vec::new();
-        for endpoint in etcd::endpoints(&scene, "db", true).await.values() {
-            let mut client = etcd::client(endpoint).await.unwrap();
-            let mut watch = client.watch("/app/k", None).await.unwrap();
-            let created = watch.message().await.unwrap().unwrap();
-            assert!(created.created() && !created.canceled(), "{created:?}");
-            watches.push((client, watch));
-        }
-        let began = std::time::Instant::now();
-        scene.edit("db", json!({"spec": {"auth": {"users": []}}})).await;
-        for (_client, watch) in &mut watches {
-            let ends = async { while matches!(watch.message().await, Ok(Some(_))) {} };
-            tokio::time::timeout(LIMIT, ends).await.expect("the watch of a removed user ends");
-        }
-        println!("the last watch ended after {:?}", began.elapsed());
+        remove_users_beside_watches(&scene).await;
         answers(&scene, &put(SECOND), unknown).await;
         answers(&scene, "get /app/k", denied).await;
         wait_condition_within(&scene, "db", [USERS_READY, "True", "UsersApplied", ""], LIMIT).await;
