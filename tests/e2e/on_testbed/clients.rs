@@ -1,16 +1,20 @@
 //! An application connects with nothing but its Secret, and stays connected while authentication is turned on.
 
+use std::process::Command;
+
 use etcd_operator_api::EtcdCluster;
 use etcd_operator_api::conditions::{CLIENTS_READY, DEGRADED, READY, SPEC_WARNINGS};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use kube::ResourceExt as _;
 use kube::api::{DeleteParams, PostParams};
 use serde_json::{from_value, json};
 
 use crate::auth;
-use crate::support::converged::{message, wait_condition_within};
+use crate::slow::maintenance_window::{WAITS, due_in};
+use crate::support::converged::{converged, message, wait_condition_within};
 use crate::support::history::History;
-use crate::support::{LIMIT, Scene, VERSION, spec, tls};
+use crate::support::{LIMIT, SETTLE, Scene, VERSION, spec, tls};
 
 const SECRET: &str = "db-client-orders";
 
@@ -93,6 +97,70 @@ async fn peers_have_tls_unasked_and_a_removed_client_is_refused_before_any_membe
     wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
     expect(&other, 3).await;
     assert_eq!((served_by(&removed).await, pods.objects()), (0, 6), "each member has restarted once");
+    scene.finish().await;
+}
+
+/// The cluster `db` of one member, with the clients `orders` and `other`.
+async fn with_two_clients(name: &str) -> Scene {
+    let scene = Scene::new(name).await;
+    let cluster = spec::cluster_with("db", 1, |spec| {
+        (spec.tls, spec.auth) = (from_value(json!({"client": {"selfSigned": {}}})).unwrap(), None);
+        spec.clients = from_value(json!([{"name": "orders"}, {"name": "other"}])).unwrap();
+    });
+    scene.create(&cluster).await;
+    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+    scene
+}
+
+#[tokio::test]
+async fn the_restart_for_a_removed_client_takes_no_edit_past_the_window() {
+    let scene = with_two_clients("clients-window").await;
+    let strategy = json!({"maintenanceWindow": {"schedule": due_in(30), "durationMinutes": 15}});
+    let edit = json!({"updateStrategy": strategy, "resources": {"requests": {"cpu": "70m"}}});
+    scene.edit("db", json!({"spec": edit})).await;
+    wait_condition_within(&scene, "db", WAITS, LIMIT).await;
+    let before = scene.pods().await.remove(0);
+
+    scene.edit("db", json!({"spec": {"clients": [{"name": "other"}]}})).await;
+    let is_new = |pod: &Pod| pod.uid() != before.uid();
+    let after = scene.wait_within(&before.name_any(), "the member restarts", LIMIT, is_new).await;
+    let resources = |pod: &Pod| json!(pod.spec)["containers"][0]["resources"].clone();
+    assert_eq!(resources(&after), resources(&before));
+    wait_condition_within(&scene, "db", WAITS, LIMIT).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_client_certificate_lasts_for_over_a_year() {
+    let scene = with_two_clients("clients-year").await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let secret = scene.api::<Secret>().get(SECRET).await.unwrap();
+    std::fs::write(&file, &secret.data.unwrap()["tls.crt"].0).unwrap();
+    let year = (366 * 24 * 3_600).to_string();
+    let check = ["x509", "-noout", "-enddate", "-checkend", &year, "-in"];
+    let checked = Command::new("openssl").args(check).arg(file.path()).output().unwrap();
+    assert!(checked.status.success(), "{checked:?}");
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn members_ask_for_client_certificates_until_the_removal_of_mtls_is_confirmed() {
+    tls::on();
+    let scene = Scene::new("clients-mtls-off").await;
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    let pods = History::<Pod>::start(scene.api()).await;
+    let is_open = |pod: &Pod| !json!(pod.spec).to_string().contains("\"--client-cert-auth");
+
+    scene.edit("db", json!({"spec": {"tls": {"client": {"operatorClientSecretRef": null}}}})).await;
+    tokio::time::sleep(SETTLE).await;
+    assert!(pods.first(is_open).is_none(), "a Pod serves clients without a certificate");
+    assert!(message(&scene.get("db").await).contains("acknowledge-mtls-off"));
+
+    let confirmation = json!({"etcd-operator.cozystack.io/acknowledge-mtls-off": "today"});
+    scene.edit("db", json!({"metadata": {"annotations": confirmation}})).await;
+    let opens = async || pods.first(is_open).map(drop).ok_or_else(|| "no such Pod".to_owned());
+    eventually("a Pod without mTLS", LIMIT, opens).await.unwrap();
     scene.finish().await;
 }
 

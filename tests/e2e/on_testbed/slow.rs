@@ -11,7 +11,7 @@ mod fields;
 mod jwt;
 mod kube_apiserver;
 mod lost_secrets;
-mod maintenance_window;
+pub(crate) mod maintenance_window;
 mod operation_failpoints;
 mod point_in_time;
 mod prefix_restore;

@@ -13,10 +13,10 @@ use crate::support::converged::{converged, wait_condition_within};
 use crate::support::identity::pod;
 use crate::support::{LIMIT, Scene};
 
-pub(super) const WAITS: [&str; 4] = [PROGRESSING, "False", "OutsideMaintenanceWindow", ""];
+pub(crate) const WAITS: [&str; 4] = [PROGRESSING, "False", "OutsideMaintenanceWindow", ""];
 
 /// An hourly schedule that is next due in at most this many minutes.
-pub(super) fn due_in(minutes: u64) -> String {
+pub(crate) fn due_in(minutes: u64) -> String {
     format!("{} * * * *", (UNIX_EPOCH.elapsed().unwrap().as_secs() / 60 + minutes) % 60)
 }
 
