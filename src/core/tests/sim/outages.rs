@@ -322,6 +322,12 @@ mod scripts {
     }
 
     #[test]
+    fn a_trial_pod_that_goes_in_an_outage_is_created_again() {
+        let breaks = Break(Breakdown::ReadOnlyVolume);
+        run(3, &[(Edit(LATE), 3), (Pool(OLD), 8), (breaks, 102), (AllNodes, 100), (Pool(LATE), 12)]);
+    }
+
+    #[test]
     fn the_only_member_serves_while_its_successor_waits_for_a_node() {
         run(1, &[(Class, 0), (Edit(LATE), 90), (Pool(LATE), 0)]);
     }

@@ -24,14 +24,18 @@ pub(crate) fn memory(s: &MemberSituation) -> Option<MemberDecision> {
             let record = MemberRecord { pod_uid: Some(pod.uid.clone()), ..member.recorded.clone() };
             Some(MemberDecision::Record(record))
         }
-        // The first Pod is gone. The member may have joined or formed the cluster since the last probe.
-        Presence::Absent if member.recorded.pod_uid.is_some() => match (&s.owner, &s.list) {
-            (Owner::Present { cluster_id: Some(_), .. }, ObservedList::Unknown { .. }) => {
-                Some(wait(Reason::NotKnownYet))
+        // The first Pod is gone. The member may have joined or formed the cluster since the last probe, unless it is a trial.
+        Presence::Absent if member.recorded.pod_uid.is_some() && member.trial.is_none() => {
+            match (&s.owner, &s.list) {
+                (Owner::Present { cluster_id: Some(_), .. }, ObservedList::Unknown { .. }) => {
+                    Some(wait(Reason::NotKnownYet))
+                }
+                (Owner::Present { cluster_id: Some(_), .. }, _) if member.seed => {
+                    Some(wait(Reason::MemoryLost))
+                }
+                _ => None,
             }
-            (Owner::Present { cluster_id: Some(_), .. }, _) if member.seed => Some(wait(Reason::MemoryLost)),
-            _ => None,
-        },
+        }
         _ => None,
     }
 }
