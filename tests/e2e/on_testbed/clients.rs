@@ -161,6 +161,7 @@ async fn members_ask_for_client_certificates_until_the_removal_of_mtls_is_confir
     scene.edit("db", json!({"metadata": {"annotations": confirmation}})).await;
     let opens = async || pods.first(is_open).map(drop).ok_or_else(|| "no such Pod".to_owned());
     eventually("a Pod without mTLS", LIMIT, opens).await.unwrap();
+    converged(&scene, "db", 1, LIMIT).await;
     scene.finish().await;
 }
 
