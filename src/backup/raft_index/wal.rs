@@ -47,6 +47,8 @@ pub(super) struct Ids {
 /// The position of a `raftpb.Entry`.
 #[derive(Clone, Copy, Message)]
 struct Entry {
+    #[prost(uint64, required, tag = "1")]
+    kind: u64,
     #[prost(uint64, required, tag = "2")]
     term: u64,
     #[prost(uint64, required, tag = "3")]
@@ -89,6 +91,8 @@ pub(super) struct Wal {
     /// Whether a record is damaged since the last entry or hard state.
     ends_in_damage: bool,
     crc: u32,
+    /// What the CRC of the last record would be, if the damage is in that field.
+    other_crc: Option<u32>,
     /// The last file, and where its last record ends.
     path: PathBuf,
     end: u64,
@@ -130,29 +134,40 @@ impl Wal {
         Ok(wal)
     }
 
-    /// None if the record is damaged, or the one before it is missing.
+    /// None if the record is damaged, or the one before it is missing. No CRC covers a record's kind, so its data must fit that.
     fn take(&mut self, record: Record, keep_after: u64) -> Option<()> {
         let before = std::mem::replace(&mut self.crc, record.crc);
+        let expected = crc(before, &record.data);
+        let fits_other = self.other_crc.take().is_some_and(|other| crc(other, &record.data) == record.crc);
         // The files before the first one have been purged.
-        if record.crc != crc(before, &record.data) && !(record.kind == CRC && before == 0) {
+        if record.crc != expected && !fits_other && !(record.kind == CRC && before == 0) {
+            self.other_crc = Some(expected);
             return None;
         }
+        let length = record.data.len();
         match record.kind {
-            METADATA => self.ids = Some(Ids::decode(&*record.data).ok()?),
+            METADATA => {
+                let ids = Ids::decode(&*record.data).ok().filter(|ids| length <= ids.encoded_len())?;
+                self.ids = Some(ids);
+            }
             ENTRY => {
-                let entry = Entry::decode(&*record.data).ok()?;
+                // A hard state reads as a change of members without data.
+                let is_entry = |entry: &Entry| entry.kind == 0 || length > entry.encoded_len();
+                let entry = Entry::decode(&*record.data).ok().filter(is_entry)?;
                 self.continue_in(entry.term);
                 self.entries.push(entry);
                 self.kept.split_off(&entry.index);
                 self.kept.extend((entry.index > keep_after).then_some((entry.index, record.data)));
             }
             STATE => {
-                let state = State::decode(&*record.data).ok()?;
+                // An entry reads as a hard state with further data, or without a term.
+                let is_state = |state: &State| state.term > 0 && length <= state.encoded_len();
+                let state = State::decode(&*record.data).ok().filter(is_state)?;
                 self.continue_in(state.term);
                 self.state = state;
             }
             SNAPSHOT => self.snapshots.push(Snapshot::decode(&*record.data).ok()?),
-            CRC => {}
+            CRC if length == 0 => {}
             _ => return None,
         }
         Some(())
@@ -168,6 +183,9 @@ impl Wal {
 
     /// Why etcd cannot replay this WAL onto a database that has applied the entry with this index and term.
     pub(super) fn fault(&self, index: u64, term: u64) -> Option<&'static str> {
+        if self.is_damaged {
+            return Some("has a damaged record");
+        }
         let start = self.snapshot();
         // The terms from the raft snapshot on. An entry replaces those from its index on.
         let mut terms = vec![start.term];
@@ -180,7 +198,6 @@ impl Wal {
         }
         let applied = index.checked_sub(start.index).and_then(|at| terms.get(at as usize));
         match applied {
-            _ if self.is_damaged => Some("has a damaged record"),
             _ if self.ids.is_none() => Some("is missing"),
             _ if index < start.index => Some("has a raft snapshot that the database lacks"),
             Some(has) if index <= self.state.commit || *has == term => None,
@@ -331,7 +348,7 @@ mod tests {
         let head = [(CRC, Vec::new()), (METADATA, Ids { member: 1, cluster: 2 }.encode_to_vec())];
         let record = |&(term, index): &(u64, u64)| match term {
             0 => (STATE, State { term: 3, vote: 0, commit: index }.encode_to_vec()),
-            _ => (ENTRY, Entry { term, index }.encode_to_vec()),
+            _ => (ENTRY, Entry { kind: 0, term, index }.encode_to_vec()),
         };
         frames(0, head.into_iter().chain(entries.iter().map(record)))
     }
@@ -376,15 +393,21 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_hard_state_costs_no_entry_within_one_term() {
+    fn a_bit_that_flips_in_a_hard_state_is_noticed_and_costs_no_entry_within_one_term() {
         let (folder, start) =
             (tempfile::tempdir().unwrap(), Snapshot { index: 1, term: 3, conf_state: None });
         let entries = [(3, 1), (0, 1), (3, 2), (0, 2), (3, 3), (3, 4), (0, 4)];
-        let mut file = log(&entries);
-        let state = State { term: 3, vote: 0, commit: 2 }.encode_to_vec();
-        let at = file.windows(state.len()).position(|data| data == state).unwrap();
-        file[at + 1] ^= 1;
-        assert_eq!(parse(&file, 1).rewrite(folder.path(), Ids::default(), &start).unwrap(), 4);
+        let (whole, frame) = (log(&entries), log(&entries[..3]).len());
+        let data = State { term: 3, vote: 0, commit: 2 }.encode_to_vec();
+        let data = whole.windows(data.len()).position(|bytes| bytes == data).unwrap();
+        let (kind, crc) = (frame + 9, frame + 11);
+        for (at, bit) in [kind, crc, data + 1].into_iter().flat_map(|at| (0..7).map(move |bit| (at, bit))) {
+            let mut file = whole.clone();
+            file[at] ^= 1 << bit;
+            let wal = parse(&file, 1);
+            assert_eq!(wal.fault(1, 3), Some("has a damaged record"), "{at}, {bit}");
+            assert_eq!(wal.rewrite(folder.path(), Ids::default(), &start).unwrap(), 4, "{at}, {bit}");
+        }
     }
 
     #[test]
@@ -409,7 +432,9 @@ mod tests {
     fn a_snapshot_counts_only_once_it_is_committed_and_a_torn_record_is_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let (path, read) = (folder.path().join("0-0.wal"), || Wal::read(folder.path()).unwrap());
-        fs::write(&path, [0; 512]).unwrap();
+        let mut file = log(&[(0, 0)]);
+        file.resize(512, 0);
+        fs::write(&path, file).unwrap();
         read().commit_snapshot(7).unwrap();
         let before = read().end as usize;
         read().commit_snapshot(1 << 50).unwrap();
