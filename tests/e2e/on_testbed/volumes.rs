@@ -202,7 +202,8 @@ mod slow {
         wait_condition(&scene, "db", [conditions::DEGRADED, "True", "VolumeCannotGrow", volume]).await;
         wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", "all 2"]).await;
         let asked = || {
-            scene.requests().filter(|r| r.verb == "patch" && r.resource == "persistentvolumeclaims").total()
+            // The end of the rollout patches the PVCs too, for their records.
+            scene.requests().filter(|r| r.resource == "persistentvolumeclaims" && r.code == 403).total()
         };
         let (since, before, clusters) = (Instant::now(), asked(), scene.history().await);
         tokio::time::sleep(GROW_AGAIN).await;
