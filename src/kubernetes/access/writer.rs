@@ -298,14 +298,14 @@ impl Writer {
         }
     }
 
-    /// Evicts the Pod with exactly this UID.
+    /// Evicts the Pod with exactly this UID. `grace` replaces its grace period, in seconds.
     ///
     /// # Errors
     /// See [`Writer::create`]. [`ApiFailure::Throttled`] (429) while the PDB allows no disruption.
-    pub async fn evict_pod(&self, target: &Target) -> Result<Deleted, ApiFailure> {
+    pub async fn evict_pod(&self, target: &Target, grace: Option<u32>) -> Result<Deleted, ApiFailure> {
         // Not `Api::evict`: it sends the options under a name that the API server ignores.
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": target.name},
-            "deleteOptions": {"preconditions": {"uid": target.uid}}});
+            "deleteOptions": {"preconditions": {"uid": target.uid}, "gracePeriodSeconds": grace}});
         let params = PostParams::default();
         let evict = |api: Api<Pod>| async move {
             api.create_subresource::<_, Value>("eviction", &target.name, &params, &eviction).await

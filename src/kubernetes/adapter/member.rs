@@ -11,6 +11,7 @@ use etcd_operator_core::{
     termination_message::OLDER_USERS,
     topics::recovery::fencing,
     topics::recovery::quorum_loss,
+    topics::resources::restart::shorten_grace,
     view::JoinInstruction,
 };
 use etcd_operator_failpoints::Failpoint;
@@ -338,8 +339,9 @@ impl Kubernetes {
         let Some(pod) = pod else { return Ok(Outcome::Outdated) };
         let target = Target::of(&*pod)?;
         let deleted = match how {
-            Removal::Evict => self.0.writer.evict_pod(&target).await?,
+            Removal::Evict => self.0.writer.evict_pod(&target, shorten_grace(why)).await?,
             Removal::Delete { grace } => {
+                let grace = grace.or(shorten_grace(why));
                 self.0.writer.delete_within::<Pod>(Failpoint::DeletePod, &target, grace).await?
             }
         };

@@ -96,6 +96,12 @@ fn is_retried_in_vain(s: &ClusterSituation, m: &MemberFacts) -> bool {
         && !s.voters().filter(is_other).any(|other| has_new_settings(s, other))
 }
 
+/// The seconds that a Pod gets to terminate, if fewer than usual. etcd serves its open watches for 7 s after SIGTERM, and a restart
+/// for revoked access is to end those. Other calls have 2 s after the preStop hook.
+pub fn shorten_grace(why: Reason) -> Option<u32> {
+    matches!(why, Reason::PermissionRevoked | Reason::ClientRemoved).then_some(4)
+}
+
 /// Replaces the Pod that the permit names, and clears the permit once a new Pod serves.
 pub(crate) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
     let (pod, permit) = (s.facts.pod.present()?, s.facts.member.permit.as_ref()?);

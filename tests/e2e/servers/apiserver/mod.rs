@@ -284,13 +284,13 @@ async fn a_late_eviction_spares_the_next_pod_of_that_name() {
     let bench = Bench::new("evictions").await;
     let member = bench.member(&bench.cluster(json!({"version": "3.6.16"})).await).await;
     let first = Target::of(&bench.pod(&member).await).unwrap();
-    assert_eq!(bench.writer.evict_pod(&first).await, Ok(Deleted::Requested));
-    assert_eq!(bench.writer.evict_pod(&first).await, Ok(Deleted::Gone));
+    assert_eq!(bench.writer.evict_pod(&first, None).await, Ok(Deleted::Requested));
+    assert_eq!(bench.writer.evict_pod(&first, None).await, Ok(Deleted::Gone));
     let next = bench.pod(&member).await;
     // For a Pod that is Pending, the API server retries the conflict for ten seconds.
     let running = Patch::Merge(json!({"status": {"phase": "Running"}}));
     bench.api::<Pod>().patch_status(&first.name, &PatchParams::default(), &running).await.unwrap();
-    let late = bench.writer.evict_pod(&first).await;
+    let late = bench.writer.evict_pod(&first, None).await;
     assert!(matches!(late, Err(ApiFailure::Conflict(_))), "{late:?}");
     assert_eq!(bench.api::<Pod>().get(&first.name).await.unwrap().uid(), next.uid());
 }
