@@ -643,6 +643,7 @@ mod slow {
             DISASTERS.start + 17_881,
             NODES.start + 1_247,
             ROTATIONS.start + 4_353,
+            ROTATIONS.start + 8_453,
             tls_transitions::FIRST + 203,
         ];
         for seed in outages.into_iter().chain(edits).chain(slow).chain(history).chain(others) {

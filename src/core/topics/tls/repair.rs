@@ -14,7 +14,7 @@ use crate::{
     evidence::{canary::lost_host, lost_copy},
     lost::lost_volume,
     reason::Reason,
-    running::{STUCK, is_up_to_date},
+    running::{STUCK, has_outdated_pod, is_up_to_date},
     situation::{ClusterSituation, MemberFacts, MemberSituation, RemovalCheck},
     topics::{membership::removal_check::departure, resources::dry_run},
     view::Presence,
@@ -25,7 +25,7 @@ use crate::{
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The copies for this port that the target or a member's spec names. Both copies if a Pod that waits for its restart
-/// refuses the operator.
+/// refuses the operator, or may be what refuses a voter.
 fn in_use<'a>(
     s: &'a ClusterSituation,
     port: Port,
@@ -42,7 +42,11 @@ fn in_use<'a>(
         let members = s.members.iter().filter(runs).map(|m| &m.member.blueprint);
         target.chain(members).any(|blueprint| blueprint.tls.port(port) == Some(name))
     };
-    let both = s.members.iter().any(refuses);
+    let mounts_other =
+        |m: &MemberFacts| has_outdated_pod(m) && m.pod.present().is_some_and(|pod| pod.lacks_certificates);
+    let may_refuse_peer =
+        port == Port::Peer && s.members.iter().any(mounts_other) && s.voters().any(fails_to_serve);
+    let both = may_refuse_peer || s.members.iter().any(refuses);
     view.copies.iter().filter(move |(name, _)| both || is_named(name)).filter_map(|(_, copy)| copy.as_ref())
 }
 
