@@ -106,7 +106,9 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
 /// Whether the Pod's deletion has ended the container. etcd exits with an error if it is stopped before it has found a leader.
 fn is_due_to_deletion(pod: &Pod, end: &ContainerStateTerminated) -> bool {
     let Some(due) = &pod.metadata.deletion_timestamp else { return false };
-    let requested = due.0.as_second() - pod.metadata.deletion_grace_period_seconds.unwrap_or_default();
+    // The kubelet's last delete sets the grace period to zero, and may move the timestamp to that moment.
+    let Some(grace @ 1..) = pod.metadata.deletion_grace_period_seconds else { return true };
+    let requested = due.0.as_second() - grace;
     // The kubelet gives this reason, and no time, for a container that never started.
     end.reason.as_deref() == Some("ContainerStatusUnknown")
         || end.finished_at.as_ref().is_some_and(|at| at.0.as_second() >= requested)
@@ -303,10 +305,11 @@ mod tests {
 
     #[test]
     fn an_exit_is_a_crash_only_if_it_precedes_the_deletion_of_the_pod() {
-        let deleted = serde_json::json!({"status": {},
-            "metadata": {"deletionTimestamp": "2027-01-01T00:00:40Z", "deletionGracePeriodSeconds": 30}});
-        let pod: Pod = serde_json::from_value(deleted).unwrap();
-        for (at, crashed) in [("2027-01-01T00:00:09Z", true), ("2027-01-01T00:00:10Z", false)] {
+        for (grace, second, crashed) in [(30, "09", true), (30, "10", false), (0, "39", false)] {
+            let deleted = serde_json::json!({"status": {},
+                "metadata": {"deletionTimestamp": "2027-01-01T00:00:40Z", "deletionGracePeriodSeconds": grace}});
+            let pod: Pod = serde_json::from_value(deleted).unwrap();
+            let at = format!("2027-01-01T00:00:{second}Z");
             let container = serde_json::json!({"state": {"terminated": {"exitCode": 143, "finishedAt": at}}});
             let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
             assert_eq!(found.is_some(), crashed, "{at}");
