@@ -135,6 +135,7 @@ fn facts(n: u64) -> MemberFacts {
         outdated: false,
         matches_spec: false,
         lacks_certificates: false,
+        lacks_peer_certificate: false,
         reminders: None,
         waits_to_join: false,
         gated: false,

@@ -36,7 +36,7 @@ struct Record {
 }
 
 /// `etcdserverpb.Metadata`, at the start of each file.
-#[derive(Clone, Copy, Message)]
+#[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Ids {
     #[prost(uint64, required, tag = "1")]
     pub(super) member: u64,
@@ -147,8 +147,9 @@ impl Wal {
         let length = record.data.len();
         match record.kind {
             METADATA => {
-                let ids = Ids::decode(&*record.data).ok().filter(|ids| length <= ids.encoded_len())?;
-                self.ids = Some(ids);
+                // Each file begins with the same IDs.
+                let is_own = |ids: &Ids| self.ids.is_none_or(|first| first == *ids);
+                self.ids = Some(Ids::decode(&*record.data).ok().filter(is_own)?);
             }
             ENTRY => {
                 // A hard state reads as a change of members without data.

@@ -237,6 +237,9 @@ pub(crate) fn unhealthy_without<'a>(
     let later_end = |link: Direction<'a>| {
         if link.from.serving_since > link.to.serving_since { link.from } else { link.to }
     };
+    if min_ready.is_zero() {
+        return links().find(is_young).map(Unhealthy::Connecting);
+    }
     let young = if s.now.since(since) < min_ready { m } else { later_end(links().find(is_young)?) };
     Some(Unhealthy::Young { name: &young.member.name, min_ready })
 }

@@ -38,10 +38,13 @@ pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 /// How long a member must be healthy before the next restart. Five restarts with `minReadySeconds` between them would leave watches
-/// open for over a minute. So its default does not apply while all Pods have the same settings, and the quorum can spare two voters.
+/// open for over a minute. So its default does not apply while no edit is being tried, and the quorum can spare two voters.
 pub(super) fn min_ready(s: &ClusterSituation) -> Duration {
+    let good = s.cluster.recorded.last_good.as_deref();
     let is_alike = |m: &MemberFacts| {
-        !has_outdated_pod(m) && s.members.iter().all(|other| other.member.blueprint == m.member.blueprint)
+        !has_outdated_pod(m)
+            && good.is_none_or(|good| good.blueprint.metadata == m.member.blueprint.metadata)
+            && s.members.iter().all(|other| other.member.blueprint == m.member.blueprint)
     };
     let is_skipped = !s.cluster.recorded.revoked_pods.is_empty()
         && s.cluster.min_ready == DEFAULT_MIN_READY

@@ -407,6 +407,8 @@ pub struct PodView {
     pub matches_spec: bool,
     /// Whether it is known to mount other Secrets with certificates than its member's spec names.
     pub lacks_certificates: bool,
+    /// Likewise, for the peer port alone.
+    pub lacks_peer_certificate: bool,
     /// Whether a former EtcdMember created the Pod, from a spec that differs from the current one.
     pub outdated: bool,
     /// The kubelet's restart count of the container.

@@ -289,5 +289,12 @@ pub(crate) fn lacks_certificates(pod: &Pod, member: &EtcdMember) -> bool {
     pod.annotations().get(labels::CERTIFICATES).is_some_and(|has| *has != certificates(member))
 }
 
+/// Likewise, for the peer port alone.
+pub(crate) fn lacks_peer_certificate(pod: &Pod, member: &EtcdMember) -> bool {
+    let wanted = member.spec.tls.as_ref().and_then(|tls| tls.peer_secret_ref.as_ref());
+    let mounted = pod.annotations().get(labels::CERTIFICATES);
+    mounted.zip(wanted).is_some_and(|(mounted, wanted)| !mounted.split(',').any(|name| name == wanted.name))
+}
+
 #[cfg(test)]
 mod tests;

@@ -367,6 +367,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         outdated: as_specified == Some(false),
         matches_spec: adoption::matches_spec(object, owner),
         lacks_certificates: adoption::lacks_certificates(object, owner),
+        lacks_peer_certificate: adoption::lacks_peer_certificate(object, owner),
         restarts: restarts.map_or(0, |count| u32::try_from(count).unwrap_or_default()),
         running: container.is_some_and(is_running),
         trouble: injected.or(of_ours),

@@ -149,6 +149,7 @@ pub(crate) fn pod(n: u64) -> PodView {
         outdated: false,
         matches_spec: false,
         lacks_certificates: false,
+        lacks_peer_certificate: false,
         reminders: None,
         waits_to_join: false,
         gated: false,

@@ -223,6 +223,8 @@ impl Cache {
             matches_spec: !p.restored && member.pod_generation > 0 && p.has_settings(&member.blueprint),
             lacks_certificates: (&p.made_from.tls.client, &p.made_from.tls.peer)
                 != (&member.blueprint.tls.client, &member.blueprint.tls.peer),
+            lacks_peer_certificate: member.blueprint.tls.peer.is_some()
+                && p.made_from.tls.peer != member.blueprint.tls.peer,
             made_from: if !p.restored {
                 p.view.made_from
             } else if outdated(p) {

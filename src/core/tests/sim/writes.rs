@@ -269,6 +269,7 @@ impl Server {
                     outdated: false,
                     matches_spec: false,
                     lacks_certificates: false,
+                    lacks_peer_certificate: false,
                     reminders: None,
                     waits_to_join: false,
                     gated: false,

@@ -42,8 +42,9 @@ fn in_use<'a>(
         let members = s.members.iter().filter(runs).map(|m| &m.member.blueprint);
         target.chain(members).any(|blueprint| blueprint.tls.port(port) == Some(name))
     };
-    let mounts_other =
-        |m: &MemberFacts| has_outdated_pod(m) && m.pod.present().is_some_and(|pod| pod.lacks_certificates);
+    let mounts_other = |m: &MemberFacts| {
+        has_outdated_pod(m) && m.pod.present().is_some_and(|pod| pod.lacks_peer_certificate)
+    };
     let may_refuse_peer =
         port == Port::Peer && s.members.iter().any(mounts_other) && s.voters().any(fails_to_serve);
     let both = may_refuse_peer || s.members.iter().any(refuses);

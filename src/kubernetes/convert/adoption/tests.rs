@@ -271,7 +271,9 @@ fn a_cached_pod_lacks_certificates_only_if_it_was_created_with_others() {
     pod.prune();
     assert!(!lacks_certificates(&pod, &member));
     member.spec.tls = with("new");
-    assert!(lacks_certificates(&pod, &member));
+    assert!(lacks_certificates(&pod, &member) && lacks_peer_certificate(&pod, &member));
+    pod.annotations_mut().insert(labels::CERTIFICATES.into(), "client,new".into());
+    assert!(lacks_certificates(&pod, &member) && !lacks_peer_certificate(&pod, &member));
 }
 
 #[test]

@@ -115,6 +115,8 @@ async fn five_members_end_the_watches_of_a_removed_user() {
     remove_users_beside_watches(&scene).await;
     converged(&scene, "db", 5, LIMIT).await;
     assert_eq!(pods.objects(), 10, "each member has restarted once");
+    let is_hurried = |pod: &Pod| pod.metadata.deletion_grace_period_seconds == Some(4);
+    assert!(pods.first(is_hurried).is_some(), "etcd may serve its watches until it has shut down");
     scene.finish().await;
 }
 
