@@ -11,7 +11,7 @@ use crate::{
     evidence::{crowding, placement::is_evacuated},
     lost_node::is_lost,
     reason::Reason,
-    running::{is_up_to_date, runs_elsewhere},
+    running::{is_up, is_up_to_date, runs_elsewhere},
     situation::{ClusterSituation, MemberFacts},
     termination_message::{self, Cause},
     view::{PodFailure, PodView, Presence},
@@ -60,7 +60,9 @@ fn is_proof(s: &ClusterSituation, m: &MemberFacts, why: Reason) -> bool {
     let went_back = s.rollback().is_some_and(|(good, rollback)| {
         rollback.member == m.member.name && !good.differs_reversibly(&m.member.blueprint)
     });
-    let spec_works = || is_up_to_date(m) && (went_back || runs_elsewhere(s, m));
+    // After OnDelete, no Pod may ever have had either of them.
+    let has_run_one = || s.voters().any(|other| is_up(other) && is_up_to_date(other));
+    let spec_works = || is_up_to_date(m) && ((went_back && has_run_one()) || runs_elsewhere(s, m));
     let runs_again = m.pod.present().is_some_and(|pod| pod.running && pod.trouble.is_some());
     !runs_again
         && match why {

@@ -7,6 +7,7 @@
 use crate::{
     etcd::{MemberList, MemberStatus, quorum},
     ids::MemberName,
+    lost::lost_volume,
     reason::Reason,
     record::Recovery,
     running::STUCK,
@@ -56,8 +57,8 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
     }
     let Some(wanted) = s.wanted() else { return RemovalCheck::Hold(Reason::NotKnownYet) };
     // A member that was down restarts without asking the guard, and may serve for a moment before that.
-    let restarts =
-        |m: &MemberFacts| m.awaits_restart() && !m.member.worked_before_restart() && !m.keeps_its_pod();
+    let keeps_pod = |m: &MemberFacts| m.keeps_its_pod() || lost_volume(m).is_some();
+    let restarts = |m: &MemberFacts| m.awaits_restart() && !m.member.worked_before_restart() && !keeps_pod(m);
     let others_serve = s.voters().all(|m| m.probe.serves() && (m.member.name == *name || !restarts(m)));
     match facts.probe.serves() {
         false => RemovalCheck::Hold(Reason::NotKnownYet),
