@@ -406,6 +406,11 @@ impl Etcd {
             halves.for_each(|half| half.superseded = true);
             self.instances.push(next);
             instance = self.instances.len() - 1;
+        } else if old.superseded {
+            // A person goes back to the survivor of an earlier recovery, which leaves the later ones behind.
+            let id = old.cluster_id;
+            let halves = self.instances.iter_mut().enumerate().filter(|(_, i)| i.cluster_id == id);
+            halves.for_each(|(n, half)| half.superseded = n != instance);
         }
         let applied = self.instances[instance].index;
         self.volumes[volume] = Some(Data { instance, applied, ..data });

@@ -578,8 +578,11 @@ impl World {
             return true;
         }
         // The operator cannot tell a bad volume from a bad spec while no other member runs with that spec.
+        let lacks_tls =
+            |p: &PodObj| self.server.member(p.m).is_some_and(|o| o.view.blueprint.tls != p.made_from.tls);
         let first = |p: &PodObj| {
-            self.server.pods.iter().all(|other| other.m == p.m || other.made_from.pod != p.made_from.pod)
+            let mut others = self.server.pods.iter().filter(|other| other.m != p.m);
+            others.all(|other| other.made_from.pod != p.made_from.pod || lacks_tls(other))
         };
         // A member that is adopted from a bare volume gets the newest spec without a permit.
         let has_target =

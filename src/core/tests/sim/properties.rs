@@ -482,7 +482,8 @@ impl World {
     /// The cluster that the status records, or the newest.
     pub(crate) fn main_instance(&self) -> Option<usize> {
         let recorded = self.server.cluster.as_ref()?.view.recorded.cluster_id;
-        (0..self.etcd.instances.len()).rev().find(|n| Some(self.etcd.instances[*n].cluster_id) == recorded)
+        let halves = self.etcd.instances.iter().enumerate().filter(|(_, i)| Some(i.cluster_id) == recorded);
+        halves.max_by_key(|(_, half)| !half.superseded).map(|(n, _)| n)
     }
 
     /// Whether what is left of volumes and objects can still make a quorum.

@@ -616,8 +616,8 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
 mod slow {
     use super::*;
     use crate::sim::{
-        disasters::DISASTERS, history::HISTORY, nodes::NODES, outages::OUTAGES, rotations::ROTATIONS,
-        slow::SLOW, tls_transitions,
+        disasters::DISASTERS, fences::FENCES, history::HISTORY, nodes::NODES, outages::OUTAGES,
+        rotations::ROTATIONS, slow::SLOW, tls_transitions,
     };
 
     #[test]
@@ -641,10 +641,14 @@ mod slow {
         let history = [551, 946, 1_031, 1_928, 2_830, 2_864, 11_319].map(|offset| HISTORY.start + offset);
         let others = [
             DISASTERS.start + 17_881,
+            FENCES.start + 11_549,
             NODES.start + 1_247,
             ROTATIONS.start + 4_353,
             ROTATIONS.start + 8_453,
             tls_transitions::FIRST + 203,
+            tls_transitions::FIRST + 11_022,
+            tls_transitions::FIRST + 13_492,
+            tls_transitions::FIRST + 16_189,
         ];
         for seed in outages.into_iter().chain(edits).chain(slow).chain(history).chain(others) {
             if let Some(message) = schedule::run(seed, None).violation {
