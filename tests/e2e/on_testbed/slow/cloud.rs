@@ -24,7 +24,7 @@ use crate::support::converged::{
 };
 use crate::support::history::History;
 use crate::support::identity::gone;
-use crate::support::rollout::Rollout;
+use crate::support::rollout::{Rollout, is_trial};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, QUOTA, Scene, bulk, etcd, frozen, quota, spec};
 
@@ -333,7 +333,9 @@ async fn members_that_lose_their_nodes_return_without_the_edit_that_waits_for_it
     writable(&scene).await;
     // The outage was long enough for members to try the edit.
     rolled_back(&scene, "Pending", 3).await;
-    let has_edit = |member: &EtcdMember| json!(member.spec.resources).to_string().contains("4Ti");
+    // A trial Pod stays for a minute after the outage.
+    let has_edit =
+        |member: &EtcdMember| !is_trial(member) && json!(member.spec.resources).to_string().contains("4Ti");
     scene.already_all("no member has the edit", |members| !members.iter().any(has_edit)).await;
     scene.finish().await;
 }
