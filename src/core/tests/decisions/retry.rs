@@ -286,6 +286,22 @@ fn a_crash_during_a_pause_counts_against_the_next_retry() {
 }
 
 #[test]
+fn a_second_crash_uses_up_the_retry_whichever_member_has_paused_the_rollout() {
+    for first in [1, 2] {
+        let mut s = tried(bad, None);
+        serve(&mut s, 1);
+        assert_eq!(restart(&mut s), 2);
+        crash_loop(&mut s, first);
+        record(&mut s);
+        assert!(s.rollback().is_some());
+        (retry_of(&mut s).attempts, retry_of(&mut s).awaits) = (1, None);
+        crash_loop(&mut s, 3 - first);
+        record(&mut s);
+        assert_eq!(retry_of(&mut s).awaits, Some(Awaits::Request), "{first}");
+    }
+}
+
+#[test]
 fn a_pod_that_predates_its_spec_restarts_in_a_pause_only_for_a_quota_or_certificates() {
     let restarts = |change: fn(&mut PodView)| {
         let mut s = rolled_back();

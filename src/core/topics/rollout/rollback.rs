@@ -40,11 +40,13 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     good.broken_links = health::broken_anyway(s, &good);
     good.retry = good.retry.map(|retry| trial::record(s, retry));
     // Members keep the target during a pause, and may crash with it later.
-    if let Some((retry, m)) = good.retry.as_mut().zip(crashed_with_target(s)) {
-        retry.crashed = Some(true);
-        // The retry has cost this member, even if another one has ended it.
-        if retry.attempts > 0 && good.rollback.as_ref().is_some_and(|pause| pause.member != m.member.name) {
-            retry.awaits = Some(Awaits::Request);
+    if let Some(retry) = &mut good.retry {
+        for MemberFacts { member, .. } in crashed_with_target(s) {
+            retry.crashed = Some(true);
+            // The retry has cost this member, even if another one has ended it.
+            if retry.attempts > 0 && good.rollback.as_ref().is_some_and(|pause| pause.member != member.name) {
+                retry.awaits = Some(Awaits::Request);
+            }
         }
     }
     // The backoff belongs to one revision.
@@ -76,9 +78,9 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     Some(Box::new(LastGood::of(Blueprint { metadata, ..target.clone() }, s.wanted().unwrap_or(0))))
 }
 
-/// A member whose etcd has run out of memory with the new settings, or keeps exiting. A single exit may be that of a node's reboot.
-pub(super) fn crashed_with_target(s: &ClusterSituation) -> Option<&MemberFacts> {
-    s.members.iter().find(|m| {
+/// The members whose etcd has run out of memory with the new settings, or keeps exiting. A single exit may be that of a node's reboot.
+pub(super) fn crashed_with_target(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
+    s.members.iter().filter(|m| {
         let was_killed = m.trouble() == Some(&PodFailure::OutOfMemory) || m.starts.ran_out_of_memory;
         // During a pause the target has the last good version.
         let has_settings = s.target().is_some_and(|target| target.pod == m.member.blueprint.pod);
