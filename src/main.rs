@@ -33,10 +33,6 @@ fn main() -> ExitCode {
         let error = Command::new(&agent).arg(verb).exec();
         return fail(&format!("cannot start {}: {error}", agent.display()));
     }
-    // Before anything may use TLS; a second provider in the process would make rustls panic.
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
-        return fail("a TLS provider is installed already");
-    }
     let (args, ignored) = match command_line::parse(std::env::args_os()) {
         Ok(parsed) => parsed,
         Err(error) => error.exit(),

@@ -41,7 +41,7 @@ fn fault(command: &str) -> Option<String> {
         ["kubectl", "etcd", ..] => etcd_operator_kubectl::Arguments::try_parse_from(&words[1..]).err(),
         ["etcd-migrate", ..] => etcd_operator_migrate::Arguments::try_parse_from(&words).err(),
         ["helm", rest @ ..] => {
-            let values: Value = serde_yaml_ng::from_str(&read("deploy/helm/etcd-operator/values.yaml"))
+            let values: Value = serde_saphyr::from_str(&read("deploy/helm/etcd-operator/values.yaml"))
                 .expect("the values are YAML");
             let unknown = |key: &&str| values.pointer(&format!("/{}", key.replace('.', "/"))).is_none();
             let set = rest.windows(2).filter(|pair| pair[0] == "--set").flat_map(|pair| pair[1].split(','));

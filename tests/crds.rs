@@ -61,7 +61,7 @@ fn committed() -> BTreeMap<String, Value> {
         .map(|crd| {
             let text =
                 std::fs::read_to_string(repository().join("deploy/crds").join(crd_file_name(crd))).unwrap();
-            (crd.spec.names.kind.clone(), serde_yaml_ng::from_str(&text).unwrap())
+            (crd.spec.names.kind.clone(), serde_saphyr::from_str(&text).unwrap())
         })
         .collect()
 }
@@ -311,27 +311,43 @@ fn quantities_numbers_and_lists_have_the_shape_that_controller_gen_gives_them() 
     }
 }
 
+fn go_fields() -> Value {
+    serde_saphyr::from_str(include_str!("fixtures/go-operator/fields.yaml")).unwrap()
+}
+
+fn schema_of<'a>(crds: &'a BTreeMap<String, Value>, kind: &str) -> &'a Value {
+    &crds[kind]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+}
+
+#[test]
+fn the_crds_have_every_field_of_the_go_operator() {
+    fn check(path: &str, fields: &Value, schema: &Value) -> usize {
+        assert!(schema.is_object(), "the API server would drop {path}");
+        let ours = &schema.get("items").unwrap_or(schema)["properties"];
+        let below = fields.as_object().into_iter().flatten();
+        1 + below.map(|(name, fields)| check(&format!("{path}.{name}"), fields, &ours[name])).sum::<usize>()
+    }
+    let (crds, kinds) = (committed(), go_fields());
+    let kinds = kinds.as_object().unwrap().iter();
+    let checked: usize = kinds.map(|(kind, fields)| check(kind, fields, schema_of(&crds, kind))).sum();
+    assert!(checked > 200, "{checked}");
+}
+
 #[test]
 fn the_way_back_names_every_field_of_a_cluster_that_the_go_operator_does_not_know() {
-    /// Types of Kubernetes.
-    const WHOLE: [&str; 2] = ["affinity", "resources"];
-    const KNOWN: &str = "replicas version storage size medium storageClassName progressDeadlineSeconds tls client peer name kind \
-        serverSecretRef operatorClientSecretRef certManager serverIssuerRef operatorClientIssuerRef secretRef issuerRef auth enabled \
-        rootCredentialsSecretRef bootstrap restore source s3 pvc endpoint bucket key region forcePathStyle credentialsSecretRef claimName \
-        subPath topologySpreadConstraints imagePullSecrets additionalMetadata labels annotations options quotaBackendBytes \
-        autoCompactionMode autoCompactionRetention snapshotCount";
-    fn unnamed(schema: &Value, page: &str, all: &mut Vec<String>) {
+    fn unnamed(schema: &Value, known: &Value, page: &str, all: &mut Vec<String>) {
         for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
-            if KNOWN.split(' ').any(|known| known == field) {
-                unnamed(schema, page, all);
-            } else if !WHOLE.contains(&field.as_str()) && !page.contains(&format!("`{field}`")) {
-                all.push(field.clone());
+            match known.get(field) {
+                Some(Value::Null) => {}
+                Some(known) => unnamed(schema, known, page, all),
+                None if page.contains(&format!("`{field}`")) => {}
+                None => all.push(field.clone()),
             }
         }
     }
-    let crd = json!(crds().unwrap().into_iter().find(|crd| crd.spec.names.kind == "EtcdCluster"));
-    let spec = crd.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/spec").unwrap();
-    let mut all = Vec::new();
-    unnamed(spec, include_str!("../docs/go-operator.md").split_once("## Going back").unwrap().1, &mut all);
+    let page = include_str!("../docs/go-operator.md").split_once("## Going back").unwrap().1;
+    let (crds, mut all) = (committed(), Vec::new());
+    let spec = &schema_of(&crds, "EtcdCluster")["properties"]["spec"];
+    unnamed(spec, &go_fields()["EtcdCluster"]["spec"], page, &mut all);
     assert_eq!(all, [""; 0], "add them to docs/go-operator.md");
 }

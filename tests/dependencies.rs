@@ -54,6 +54,7 @@ const ONLY: &[(&str, &[&str], &str)] = &[
     // The bench of fleets answers as etcd, and asks none.
     ("etcd-client", &["etcd", "fleet"], "its pitfalls are known in one crate"),
     ("tonic", &["etcd", "fleet"], "etcd's errors are classified where they arrive"),
+    ("jiff", &["backup"], "the others use k8s_openapi::jiff"),
     ("object_store", &["backup"], "the operator itself needs no HTTP client for object stores"),
     (
         "kube",
@@ -68,7 +69,7 @@ const CORE: &[&str] = &["thiserror", "thiserror-impl", "proc-macro2", "quote", "
 /// Crates that others bring in but that ours must not name.
 const NEVER_OURS: &[(&str, &str)] = &[
     ("anyhow", "an error is a value that callers match on"),
-    ("jiff", "the registry's newest does not fit k8s-openapi; use k8s_openapi::jiff"),
+    ("chrono", "jiff is our library for time"),
     ("lazy_static", "std::sync::LazyLock does it"),
 ];
 

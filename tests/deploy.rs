@@ -8,7 +8,6 @@ use std::path::Path;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Service, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding};
-use k8s_openapi::serde::Deserialize as _;
 use k8s_openapi::serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -197,9 +196,10 @@ const AT_HOME: Rights = &[(
 /// Every document of `deploy/kustomize/base/operator.yaml`, by kind and name.
 fn manifests() -> BTreeMap<(String, String), Value> {
     let text = include_str!("../deploy/kustomize/base/operator.yaml");
-    serde_yaml_ng::Deserializer::from_str(text)
-        .map(|document| {
-            let object = Value::deserialize(document).expect("each document is YAML");
+    serde_saphyr::from_multiple::<Value>(text)
+        .expect("each document is YAML")
+        .into_iter()
+        .map(|object| {
             let word = |value: &Value| value.as_str().expect("kind and name are there").to_owned();
             ((word(&object["kind"]), word(&object["metadata"]["name"])), object)
         })

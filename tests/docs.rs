@@ -56,6 +56,14 @@ fn reason_tables() -> String {
     text + "\n"
 }
 
+fn patches_table() -> String {
+    let mut text = "| etcd can | from |\n| --- | --- |\n".to_owned();
+    for capability in etcd_operator_core::patches::DOCUMENTED {
+        let _ = writeln!(text, "| {} | {capability} |", capability.what);
+    }
+    text
+}
+
 fn options_table() -> String {
     let mut text =
         "| field of `spec.options` | flag | values | etcd's default |\n| --- | --- | --- | --- |\n"
@@ -150,7 +158,7 @@ fn field_tables() -> String {
         entries.map(|entry| entry.expect("the CRDs can be listed").path()).collect();
     let (mut text, mut listed) = (String::new(), BTreeMap::new());
     for file in files {
-        let crd: Value = serde_yaml_ng::from_str(&read(file)).expect("a CRD is YAML");
+        let crd: Value = serde_saphyr::from_str(&read(file)).expect("a CRD is YAML");
         let kind = crd["spec"]["names"]["kind"].as_str().expect("a CRD has a kind");
         let _ = write!(
             text,
@@ -200,10 +208,11 @@ fn help_texts() -> String {
 /// A generated part of a page: the page, the name in its marks, and its generator.
 type Generated = (&'static str, &'static str, fn() -> String);
 
-const GENERATED: [Generated; 5] = [
+const GENERATED: [Generated; 6] = [
     ("docs/cli.md", "help", help_texts),
     ("docs/fields.md", "fields", field_tables),
     ("docs/fields.md", "options", options_table),
+    ("docs/maintenance.md", "patches", patches_table),
     ("docs/metrics.md", "metrics", metrics_table),
     ("docs/reasons.md", "reasons", reason_tables),
 ];

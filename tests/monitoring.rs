@@ -85,7 +85,7 @@ fn the_reader_of_queries_finds_names_and_labels() {
 #[test]
 fn every_alert_is_explained_and_has_a_test_in_which_it_fires() {
     let page = read("docs/alerts.md");
-    let tests: Value = serde_yaml_ng::from_str(&read("tests/alerts.yaml")).unwrap();
+    let tests: Value = serde_saphyr::from_str(&read("tests/alerts.yaml")).unwrap();
     let mut firing = String::new();
     for test in tests["tests"].as_array().unwrap() {
         let cases = ["promql_expr_test", "alert_rule_test"].iter().filter_map(|kind| test[*kind].as_array());

@@ -22,6 +22,15 @@ jobs:
         shell: bash
         run: hack/tiers shards | jq -Rnr '"shards=\([inputs])"' >>"$GITHUB_OUTPUT"
 
+  # Not in every run, where a new advisory would fail changes that have nothing to do with it.
+  advisories:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v7
+        with: {persist-credentials: false}
+      - run: hack/tools cargo-deny
+      - run: PATH="$(hack/tools --print-dir):$PATH" cargo deny --locked check advisories
+
   shard:
     needs: list
     strategy:

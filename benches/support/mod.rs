@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use process::Process;
 
 /// The etcd that the clusters run.
-pub const VERSION: &str = "3.6.16";
+pub const VERSION: &str = "3.6.18";
 
 /// Nothing that is measured here takes as long on any machine.
 pub const LIMIT: Duration = Duration::from_secs(300);
@@ -48,7 +48,6 @@ impl Stage {
     /// When this is no testbed, or the operator does not start.
     pub async fn open() -> Result<Self> {
         // The first to come sets the provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let testbed = Testbed::current().await?;
         for crd in crds().context("making the CRDs")? {
             testbed.apply(&serde_json::to_string(&crd).context("writing a CRD")?).await?;

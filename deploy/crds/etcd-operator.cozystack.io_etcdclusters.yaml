@@ -767,6 +767,27 @@ spec:
                                 description: Name of the bucket.
                                 minLength: 1
                                 type: string
+                              caSecretRef:
+                                description: CAs in PEM that are trusted for the endpoint, beside the public ones.
+                                properties:
+                                  key:
+                                    description: Key in the Secret, such as ca.crt.
+                                    minLength: 1
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    minLength: 1
+                                    type: string
+                                  optional:
+                                    description: Must be false.
+                                    type: boolean
+                                required:
+                                - key
+                                - name
+                                type: object
+                                x-kubernetes-validations:
+                                - message: caSecretRef cannot be optional
+                                  rule: "!has(self.optional) || !self.optional"
                               credentialsSecretRef:
                                 description: |-
                                   Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
@@ -786,6 +807,9 @@ spec:
                                   Puts the bucket into the URL's path instead of its host name. MinIO and Ceph usually need this. Path style is always
                                   used for an IP address, a Service, and a bucket name that is not valid in a host name.
                                 type: boolean
+                              insecureSkipTLSVerify:
+                                description: Accepts any certificate of the endpoint. Whoever intercepts the connection can then read and replace backups.
+                                type: boolean
                               key:
                                 description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                                 type: string
@@ -797,6 +821,9 @@ spec:
                             - credentialsSecretRef
                             - endpoint
                             type: object
+                            x-kubernetes-validations:
+                            - message: "s3 takes caSecretRef or insecureSkipTLSVerify: true, not both"
+                              rule: "!has(self.caSecretRef) || !has(self.insecureSkipTLSVerify) || !self.insecureSkipTLSVerify"
                           target:
                             description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
                             properties:
@@ -1574,6 +1601,27 @@ spec:
                                 description: Name of the bucket.
                                 minLength: 1
                                 type: string
+                              caSecretRef:
+                                description: CAs in PEM that are trusted for the endpoint, beside the public ones.
+                                properties:
+                                  key:
+                                    description: Key in the Secret, such as ca.crt.
+                                    minLength: 1
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    minLength: 1
+                                    type: string
+                                  optional:
+                                    description: Must be false.
+                                    type: boolean
+                                required:
+                                - key
+                                - name
+                                type: object
+                                x-kubernetes-validations:
+                                - message: caSecretRef cannot be optional
+                                  rule: "!has(self.optional) || !self.optional"
                               credentialsSecretRef:
                                 description: |-
                                   Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
@@ -1593,6 +1641,9 @@ spec:
                                   Puts the bucket into the URL's path instead of its host name. MinIO and Ceph usually need this. Path style is always
                                   used for an IP address, a Service, and a bucket name that is not valid in a host name.
                                 type: boolean
+                              insecureSkipTLSVerify:
+                                description: Accepts any certificate of the endpoint. Whoever intercepts the connection can then read and replace backups.
+                                type: boolean
                               key:
                                 description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                                 type: string
@@ -1604,6 +1655,9 @@ spec:
                             - credentialsSecretRef
                             - endpoint
                             type: object
+                            x-kubernetes-validations:
+                            - message: "s3 takes caSecretRef or insecureSkipTLSVerify: true, not both"
+                              rule: "!has(self.caSecretRef) || !has(self.insecureSkipTLSVerify) || !self.insecureSkipTLSVerify"
                         type: object
                         x-kubernetes-validations:
                         - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
@@ -1734,6 +1788,27 @@ spec:
                             description: Name of the bucket.
                             minLength: 1
                             type: string
+                          caSecretRef:
+                            description: CAs in PEM that are trusted for the endpoint, beside the public ones.
+                            properties:
+                              key:
+                                description: Key in the Secret, such as ca.crt.
+                                minLength: 1
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                minLength: 1
+                                type: string
+                              optional:
+                                description: Must be false.
+                                type: boolean
+                            required:
+                            - key
+                            - name
+                            type: object
+                            x-kubernetes-validations:
+                            - message: caSecretRef cannot be optional
+                              rule: "!has(self.optional) || !self.optional"
                           credentialsSecretRef:
                             description: |-
                               Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
@@ -1753,6 +1828,9 @@ spec:
                               Puts the bucket into the URL's path instead of its host name. MinIO and Ceph usually need this. Path style is always
                               used for an IP address, a Service, and a bucket name that is not valid in a host name.
                             type: boolean
+                          insecureSkipTLSVerify:
+                            description: Accepts any certificate of the endpoint. Whoever intercepts the connection can then read and replace backups.
+                            type: boolean
                           key:
                             description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                             type: string
@@ -1764,6 +1842,9 @@ spec:
                         - credentialsSecretRef
                         - endpoint
                         type: object
+                        x-kubernetes-validations:
+                        - message: "s3 takes caSecretRef or insecureSkipTLSVerify: true, not both"
+                          rule: "!has(self.caSecretRef) || !has(self.insecureSkipTLSVerify) || !self.insecureSkipTLSVerify"
                       target:
                         description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
                         properties:
@@ -1846,7 +1927,7 @@ spec:
                       provisioning. Not used with medium Memory. For another class, members are replaced one at a time.
                     type: string
                   whenDeleted:
-                    description: What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
+                    description: What happens to the volumes when their EtcdCluster is deleted. They are retained, unless the operator has another default.
                     enum:
                     - Delete
                     - Retain
@@ -2222,6 +2303,27 @@ spec:
                                 description: Name of the bucket.
                                 minLength: 1
                                 type: string
+                              caSecretRef:
+                                description: CAs in PEM that are trusted for the endpoint, beside the public ones.
+                                properties:
+                                  key:
+                                    description: Key in the Secret, such as ca.crt.
+                                    minLength: 1
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    minLength: 1
+                                    type: string
+                                  optional:
+                                    description: Must be false.
+                                    type: boolean
+                                required:
+                                - key
+                                - name
+                                type: object
+                                x-kubernetes-validations:
+                                - message: caSecretRef cannot be optional
+                                  rule: "!has(self.optional) || !self.optional"
                               credentialsSecretRef:
                                 description: |-
                                   Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
@@ -2241,6 +2343,9 @@ spec:
                                   Puts the bucket into the URL's path instead of its host name. MinIO and Ceph usually need this. Path style is always
                                   used for an IP address, a Service, and a bucket name that is not valid in a host name.
                                 type: boolean
+                              insecureSkipTLSVerify:
+                                description: Accepts any certificate of the endpoint. Whoever intercepts the connection can then read and replace backups.
+                                type: boolean
                               key:
                                 description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                                 type: string
@@ -2252,6 +2357,9 @@ spec:
                             - credentialsSecretRef
                             - endpoint
                             type: object
+                            x-kubernetes-validations:
+                            - message: "s3 takes caSecretRef or insecureSkipTLSVerify: true, not both"
+                              rule: "!has(self.caSecretRef) || !has(self.insecureSkipTLSVerify) || !self.insecureSkipTLSVerify"
                         type: object
                         x-kubernetes-validations:
                         - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
@@ -2268,11 +2376,11 @@ spec:
                     type: string
                 type: object
               version:
-                description: etcd version, such as 3.6.16 or v3.6.16.
+                description: etcd version, such as 3.6.18 or v3.6.18.
                 pattern: ^v?\d+\.\d+\.\d+$
                 type: string
                 x-kubernetes-validations:
-                - message: write a version of three numbers, such as 3.6.16
+                - message: write a version of three numbers, such as 3.6.18
                   rule: self.matches("^v?\\d+\\.\\d+\\.\\d+$")
             required:
             - version
@@ -3379,7 +3487,7 @@ spec:
                           provisioning. Not used with medium Memory. For another class, members are replaced one at a time.
                         type: string
                       whenDeleted:
-                        description: What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
+                        description: What happens to the volumes when their EtcdCluster is deleted. They are retained, unless the operator has another default.
                         enum:
                         - Delete
                         - Retain

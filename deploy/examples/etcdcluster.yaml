@@ -14,4 +14,4 @@ spec:
   tls:
     client:
       selfSigned: {}
-  version: "3.6.16"
+  version: "3.6.18"

@@ -50,7 +50,7 @@ apiVersion: etcd-operator.cozystack.io/v1alpha2
 kind: EtcdCluster
 metadata: {name: tenants, namespace: kamaji-system}
 spec:
-  version: 3.6.16
+  version: 3.6.18
   replicas: 3
   storage: {size: 10Gi}
   options:

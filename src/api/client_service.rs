@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The values of a Service's `trafficDistribution`.
+pub const TRAFFIC_DISTRIBUTIONS: [&str; 3] = ["PreferClose", "PreferSameZone", "PreferSameNode"];
+
 /// Settings of the Service `<cluster>-client`.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
@@ -40,7 +43,7 @@ pub struct ClientService {
 
     /// Which members a client prefers: PreferClose, PreferSameZone or PreferSameNode, as far as Kubernetes supports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("enum" = ["PreferClose", "PreferSameZone", "PreferSameNode"]))]
+    #[schemars(extend("enum" = TRAFFIC_DISTRIBUTIONS))]
     pub traffic_distribution: Option<String>,
 
     /// Whether the Service has addresses of one IP family or of both.

@@ -135,7 +135,7 @@ pub struct EtcdClusterSpec {
     #[schemars(range(min = 0))]
     pub replicas: i32,
 
-    /// etcd version, such as 3.6.16 or v3.6.16.
+    /// etcd version, such as 3.6.18 or v3.6.18.
     #[serde(deserialize_with = "crate::values::version")]
     #[schemars(with = "String", regex(pattern = crate::values::VERSION))]
     pub version: String,
@@ -379,10 +379,10 @@ mod tests {
     #[test]
     fn only_on_delete_keeps_the_operator_from_rolling() {
         let rolls = |strategy: Value| {
-            let spec = json!({"version": "3.6.16", "updateStrategy": strategy});
+            let spec = json!({"version": "3.6.18", "updateStrategy": strategy});
             serde_json::from_value::<EtcdClusterSpec>(spec).unwrap().rolls()
         };
-        assert!(EtcdClusterSpec::new("3.6.16").rolls());
+        assert!(EtcdClusterSpec::new("3.6.18").rolls());
         assert!(rolls(json!({})));
         assert!(rolls(json!({"type": "RollingUpdate"})));
         assert!(!rolls(json!({"type": "OnDelete"})));

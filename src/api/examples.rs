@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The version that the tests run most.
-const VERSION: &str = "3.6.16";
+const VERSION: &str = "3.6.18";
 
 /// One file of `deploy/examples`.
 #[derive(Clone, Debug, PartialEq)]

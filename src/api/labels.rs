@@ -73,6 +73,8 @@ pub const MEMBER: &str = "etcd-operator.cozystack.io/member";
 pub const LEFT_BEHIND: &str = "etcd-operator.cozystack.io/left-behind";
 /// On an adopted EtcdCluster: "true" means that members run with `--peer-auto-tls`.
 pub const PEER_AUTO_TLS: &str = "etcd-operator.cozystack.io/peer-auto-tls";
+/// On an EtcdCluster: the Go operator's form of `spec.clientService.trafficDistribution`, which takes precedence.
+pub const TRAFFIC_DISTRIBUTION: &str = "etcd-operator.cozystack.io/client-service-traffic-distribution";
 /// On an EtcdCluster: "tls" or "plain", the protocol that all its clients use. It lets a change of client TLS close the port
 /// to the other protocol.
 pub const CLIENTS_USE: &str = "etcd-operator.cozystack.io/clients-use";

@@ -65,7 +65,7 @@ mod volume_record;
 mod wal;
 mod warnings;
 
-pub use client_service::{ClientService, ServiceType};
+pub use client_service::{ClientService, ServiceType, TRAFFIC_DISTRIBUTIONS};
 pub use clients::ClientSpec;
 pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
@@ -89,8 +89,9 @@ pub use evacuation::Evacuation;
 pub use helper_pods::{HelperPods, HelperProxy};
 pub use jwt::Jwt;
 pub use location::{
-    AzureSnapshotLocation, BootstrapSpec, Compression, Credential, Encryption, GcsSnapshotLocation,
-    PvcSnapshotLocation, RestoreSource, RestoreSpec, RestoreTarget, S3SnapshotLocation, SnapshotLocation,
+    AzureSnapshotLocation, BootstrapSpec, CaSecretRef, Compression, Credential, Encryption,
+    GcsSnapshotLocation, PvcSnapshotLocation, RestoreSource, RestoreSpec, RestoreTarget, S3SnapshotLocation,
+    SnapshotLocation,
 };
 pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus};
 pub use options::{

@@ -170,6 +170,12 @@ impl SnapshotLocation {
         (!secret.name.is_empty()).then_some((secret.name.as_str(), all))
     }
 
+    /// The Secret with the CAs of an S3 store.
+    #[must_use]
+    pub fn ca(&self) -> Option<&CaSecretRef> {
+        self.s3.as_ref()?.ca_secret_ref.as_deref()
+    }
+
     /// Has an object store read with this Secret.
     pub fn set_credentials(&mut self, secret: &str) {
         let reference = LocalObjectReference { name: secret.to_owned() };
@@ -189,13 +195,16 @@ impl SnapshotLocation {
     pub fn variables(&self) -> Vec<(&'static str, String)> {
         let text = |value: &Option<String>| value.clone().unwrap_or_default();
         let (kind, mut all) = if let Some(s3) = &self.s3 {
-            let all = vec![
+            let mut all = vec![
                 ("S3_ENDPOINT", s3.endpoint.clone()),
                 ("S3_BUCKET", s3.bucket.clone()),
                 ("S3_KEY", text(&s3.key)),
                 ("S3_REGION", text(&s3.region)),
                 ("S3_FORCE_PATH_STYLE", s3.force_path_style.to_string()),
             ];
+            if s3.insecure_skip_tls_verify {
+                all.push(("S3_INSECURE_SKIP_TLS_VERIFY", "true".to_owned()));
+            }
             ("s3", all)
         } else if let Some(azure) = &self.azure {
             let all = vec![
@@ -290,8 +299,12 @@ pub struct GcsSnapshotLocation {
 }
 
 /// Location in an S3-compatible object store.
-#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("!has(self.caSecretRef) || !has(self.insecureSkipTLSVerify) || !self.insecureSkipTLSVerify")
+        .message("s3 takes caSecretRef or insecureSkipTLSVerify: true, not both")
+)]
 pub struct S3SnapshotLocation {
     /// URL of the object store. Without a scheme it is HTTPS.
     #[schemars(length(min = 1))]
@@ -318,6 +331,33 @@ pub struct S3SnapshotLocation {
     /// used for an IP address, a Service, and a bucket name that is not valid in a host name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force_path_style: bool,
+
+    /// CAs in PEM that are trusted for the endpoint, beside the public ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_secret_ref: Option<Box<CaSecretRef>>,
+
+    /// Accepts any certificate of the endpoint. Whoever intercepts the connection can then read and replace backups.
+    #[serde(default, rename = "insecureSkipTLSVerify", skip_serializing_if = "std::ops::Not::not")]
+    pub insecure_skip_tls_verify: bool,
+}
+
+/// A key of a Secret in the same namespace.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[x_kube(
+    validation = Rule::new("!has(self.optional) || !self.optional").message("caSecretRef cannot be optional")
+)]
+pub struct CaSecretRef {
+    /// Name of the Secret.
+    #[schemars(length(min = 1))]
+    pub name: String,
+
+    /// Key in the Secret, such as ca.crt.
+    #[schemars(length(min = 1))]
+    pub key: String,
+
+    /// Must be false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// Location on a PersistentVolumeClaim.

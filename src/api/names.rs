@@ -408,6 +408,17 @@ pub fn client_url(scheme: Scheme, member: &str, service: &str, namespace: &str) 
     format!("{}://{}:{CLIENT_PORT}", scheme.as_str(), host(member, service, namespace))
 }
 
+/// Whether this is a DNS subdomain, as the name of every namespace and of every kind that we read must be.
+#[must_use]
+pub fn is_subdomain(name: &str) -> bool {
+    let is_label = |label: &str| {
+        label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+            && !label.is_empty()
+            && label.trim_matches('-') == label
+    };
+    name.len() <= 253 && name.split('.').all(is_label)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

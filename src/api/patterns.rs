@@ -25,7 +25,7 @@ const WRITE_QUANTITY: &str = "write a quantity without B and without a space, su
 const WRITE_SCHEDULE: &str = "write a schedule of five fields as in a CronJob, or @daily, or @every 12h";
 
 const SENTENCES: [(&str, &str); 15] = [
-    (VERSION, "write a version of three numbers, such as 3.6.16"),
+    (VERSION, "write a version of three numbers, such as 3.6.18"),
     (DURATION, "write a duration in h, m, s or ms, such as 5s. There is no unit for days"),
     (RETENTION, "write a whole number, or a duration in h, m or s, such as 30m. For a day, write 24h"),
     (SCHEDULE, WRITE_SCHEDULE),

@@ -16,7 +16,7 @@ pub enum StorageMedium {
     Memory,
 }
 
-/// What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
+/// What happens to the volumes when their EtcdCluster is deleted. They are retained, unless the operator has another default.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenDeleted {
     /// They are deleted with it.
@@ -49,23 +49,23 @@ pub struct StorageSpec {
     pub storage_class_name: Option<String>,
 
     /// "Retain" keeps the PersistentVolumeClaims, and the Secrets that the operator has written, when the EtcdCluster or its
-    /// CRD is deleted. "Delete" deletes them. Absent means "Retain", except with medium Memory. Only the value in the spec of the
-    /// EtcdCluster counts.
+    /// CRD is deleted. "Delete" deletes them. Absent means the operator's --default-when-deleted, but "Delete" with medium
+    /// Memory. Only the value in the spec of the EtcdCluster counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when_deleted: Option<WhenDeleted>,
 }
 
 impl StorageSpec {
-    /// Whether the volumes outlive their EtcdCluster.
+    /// Whether the volumes outlive their EtcdCluster, under an operator with this default.
     #[must_use]
-    pub fn retains(&self) -> bool {
-        self.when_deleted != Some(WhenDeleted::Delete)
+    pub fn retains(&self, default: WhenDeleted) -> bool {
+        self.when_deleted.unwrap_or(default) == WhenDeleted::Retain
     }
 
-    /// Whether the Secrets that the operator writes outlive their EtcdCluster. By default they stay only for the volumes.
+    /// Likewise for the Secrets that the operator writes. By default they stay only for the volumes.
     #[must_use]
-    pub fn retains_secrets(&self) -> bool {
-        self.when_deleted.map_or(self.medium == StorageMedium::Volume, |when| when == WhenDeleted::Retain)
+    pub fn retains_secrets(&self, default: WhenDeleted) -> bool {
+        self.retains(if self.medium == StorageMedium::Volume { default } else { WhenDeleted::Delete })
     }
 }
 

@@ -3,7 +3,7 @@
 //! The CRD's CEL rules reject most mistakes before they are stored. These functions catch what CEL cannot express, and
 //! objects that were stored under an older CRD.
 
-use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_core::{patches::HEALTH_ENDPOINTS, version::EtcdVersion};
 
 use crate::names::check_cluster_name;
 use crate::{
@@ -78,16 +78,16 @@ impl EtcdCluster {
 
 fn bad_version(version: &str) -> Option<String> {
     let Ok(parsed) = version.parse::<EtcdVersion>() else {
-        return Some(format!("{version:?} is not a version. Write three numbers, such as 3.6.16"));
+        return Some(format!("{version:?} is not a version. Write three numbers, such as 3.6.18"));
     };
-    if parsed < EtcdVersion::OLDEST {
+    if let Some(oldest) = HEALTH_ENDPOINTS.missing_in(parsed) {
         return Some(format!(
-            "etcd {version} is older than 3.5.11 and lacks the health endpoints that the operator needs. Choose 3.5.11 or newer"
+            "etcd {version} is older than {oldest} and lacks the health endpoints that the operator needs. Choose {oldest} or newer"
         ));
     }
     if parsed.major != 3 || parsed.minor > NEWEST_MINOR {
         return Some(format!(
-            "this build does not support etcd {version}. Choose a release of 3.5, 3.6 or 3.7, such as 3.6.16"
+            "this build does not support etcd {version}. Choose a release of 3.5, 3.6 or 3.7, such as 3.6.18"
         ));
     }
     None
@@ -163,7 +163,7 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
     fn spec() -> EtcdClusterSpec {
-        EtcdClusterSpec::new("3.6.16")
+        EtcdClusterSpec::new("3.6.18")
     }
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn versions_outside_of_what_the_operator_knows_are_refused_with_advice() {
-        for good in ["3.5.11", "3.5.30", "3.6.0", "3.6.16", "v3.6.16", "3.7.0"] {
+        for good in ["3.5.11", "3.5.30", "3.6.0", "3.6.18", "v3.6.18", "3.7.0"] {
             assert_eq!(bad_version(good), None, "{good}");
         }
         for bad in [

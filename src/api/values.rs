@@ -11,9 +11,6 @@ pub(crate) const DURATION: &str = r"^\+?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|�
 /// Such a duration, or a whole number.
 pub(crate) const RETENTION: &str = r"^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$";
 
-/// Slightly less than a [`Duration`] holds.
-const MAX_HOURS: f64 = 5e15;
-
 /// The version without a leading `v`.
 pub(crate) fn bare_version(text: &str) -> String {
     text.strip_prefix('v').unwrap_or(text).to_owned()
@@ -34,11 +31,9 @@ pub(crate) fn version<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::E
 #[must_use]
 pub fn go_duration(text: &str) -> Option<Duration> {
     let unsigned = text.strip_prefix('+').unwrap_or(text);
-    // kube's parser panics on an overflow and on a sign between two units, and it accepts a missing unit.
-    let numbers = unsigned.split(char::is_alphabetic).filter(|number| !number.is_empty());
-    let sum: f64 = numbers.map(|number| number.parse::<f64>().ok()).sum::<Option<_>>()?;
+    // kube's parser accepts a second sign, and a missing unit.
     let has_last_unit = unsigned == "0" || unsigned.ends_with(char::is_alphabetic);
-    if sum > MAX_HOURS || unsigned.contains(['+', '-']) || !has_last_unit {
+    if unsigned.starts_with(['+', '-']) || !has_last_unit {
         return None;
     }
     let duration = Duration::from(unsigned.parse::<kube::core::Duration>().ok()?);

@@ -1,19 +1,14 @@
 //! Warnings about risky settings in a spec. They block nothing.
 
-use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_core::{
+    patches::{ENFORCES_ROLES, STARTS_AFTER_REMOVAL},
+    version::EtcdVersion,
+};
 
 use crate::{AutoCompactionMode, EtcdClusterSpec, StorageMedium, bytes};
 
-/// The first patch of each minor that enforces roles. Earlier patches let a user watch every key after one that the user may
-/// read (GHSA-xg4h-6gfc-h4m8), and most of them have further bypasses (CVE-2026-33343, CVE-2026-33413).
-const ENFORCES_ROLES: [EtcdVersion; 3] =
-    [EtcdVersion::new(3, 5, 33), EtcdVersion::new(3, 6, 14), EtcdVersion::new(3, 7, 1)];
-
 impl EtcdClusterSpec {
     /// A warning for a version that crashes, or that does not enforce roles while authentication is enabled.
-    ///
-    /// At a start, etcd 3.6.0 to 3.6.3 panic on a log entry that promotes a member which was removed later (etcd issues 20009
-    /// and 20340). Every member that the operator adds is promoted.
     #[must_use]
     pub fn version_has_known_bug(&self) -> Option<String> {
         const CRASH: &str =
@@ -21,17 +16,15 @@ impl EtcdClusterSpec {
         const BYPASS: &str = "does not enforce roles: a client can read keys that its roles do not permit";
         const CURE: &str = "which also starts a member that crashes";
         let version: EtcdVersion = self.version.parse().ok()?;
-        let crashes = (EtcdVersion::new(3, 6, 0)..EtcdVersion::new(3, 6, 4)).contains(&version);
         let has_auth = self.auth.as_ref().is_some_and(|auth| auth.enabled);
-        let fixed =
-            ENFORCES_ROLES.into_iter().find(|fixed| (fixed.minor_release()..*fixed).contains(&version));
-        Some(match (crashes, fixed.filter(|_| has_auth)) {
-            (false, None) => return None,
-            (true, None) => format!("etcd {version} {CRASH}. Set version to 3.6.4 or newer, {CURE}"),
-            (false, Some(fixed)) => {
+        let bypass = ENFORCES_ROLES.missing_in(version).filter(|_| has_auth);
+        Some(match (STARTS_AFTER_REMOVAL.missing_in(version), bypass) {
+            (None, None) => return None,
+            (Some(fixed), None) => format!("etcd {version} {CRASH}. Set version to {fixed} or newer, {CURE}"),
+            (None, Some(fixed)) => {
                 format!("etcd {version} {BYPASS}. Set version to {fixed} or a later patch")
             }
-            (true, Some(fixed)) => {
+            (Some(_), Some(fixed)) => {
                 format!(
                     "etcd {version} {CRASH}. It also {BYPASS}. Set version to {fixed} or a later patch, {CURE}"
                 )
@@ -129,11 +122,11 @@ mod tests {
             spec.version_has_known_bug()
         };
         for (version, fixed) in [
-            ("3.5.11", "3.5.33"),
-            ("3.5.32", "3.5.33"),
-            ("3.6.8", "3.6.14"),
-            ("v3.6.13", "3.6.14"),
-            ("3.7.0", "3.7.1"),
+            ("3.5.11", "3.5.37"),
+            ("3.5.36", "3.5.37"),
+            ("3.6.8", "3.6.18"),
+            ("v3.6.17", "3.6.18"),
+            ("3.7.4", "3.7.5"),
         ] {
             let said = warning(version, true).unwrap();
             assert!(said.contains("roles") && said.contains(&format!("Set version to {fixed} ")), "{said}");
@@ -141,7 +134,7 @@ mod tests {
         }
         let both = warning("3.6.3", true).unwrap();
         assert!(
-            ["can crash", "roles", "Set version to 3.6.14 "].iter().all(|part| both.contains(part)),
+            ["can crash", "roles", "Set version to 3.6.18 "].iter().all(|part| both.contains(part)),
             "{both}"
         );
     }

@@ -32,9 +32,6 @@ pub fn main() -> ExitCode {
     );
     // Keeps memory, with its keys and passwords, out of core dumps. Some sandboxes have no such file, and a backup matters more.
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
-        return fail("a TLS provider is installed already");
-    }
     // S3's signature hashes each part of a snapshot once more. Workers do that while this thread computes the checksum.
     let has_parts = command.as_deref() == Some("snapshot-agent") && optional("S3_BUCKET").is_some();
     let mut builder = if has_parts { Builder::new_multi_thread() } else { Builder::new_current_thread() };

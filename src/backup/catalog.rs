@@ -10,7 +10,6 @@ pub(crate) mod search;
 
 use std::sync::Arc;
 
-use chrono::NaiveDateTime;
 use etcd_operator_core::{
     ids::ClusterId,
     kinds::windows::{Base, Point, Span, sort_snapshots},
@@ -76,8 +75,8 @@ pub struct StoredSnapshot {
 pub(crate) fn scheduled(file: &str) -> Option<(&str, Time)> {
     let mut parts = file.rsplit_once(".db")?.0.rsplitn(3, '-');
     let (clock, day, schedule) = (parts.next()?, parts.next()?, parts.next()?);
-    let due = NaiveDateTime::parse_from_str(&format!("{day}{clock:0<6}"), "%Y%m%d%H%M%S").ok()?;
-    (day.len() == 8 && clock.len() >= 4).then(|| (schedule, time::from_date(due.and_utc())))
+    let due = time::parse_utc("%Y%m%d%H%M%S", &format!("{day}{clock:0<6}"))?;
+    (day.len() == 8 && clock.len() >= 4).then_some((schedule, due))
 }
 
 /// Whether `wanted` is the name of this cluster, with or without its namespace.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use serde_json::Value;
+use serde::Deserialize;
 
 /// How the key begins that records the progress of a prefix restore, before the UID. It has no slash, so no prefix file has it. A merge
 /// passes over it.
@@ -38,6 +38,18 @@ struct Metadata {
     deletion_timestamp: Option<()>,
 }
 
+/// An object in JSON. Other fields are skipped without recursion, so they may be nested to any depth.
+#[derive(Deserialize)]
+struct JsonObject {
+    metadata: JsonMetadata,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct JsonMetadata {
+    deletion_timestamp: Option<String>,
+}
+
 /// Whether the value is a Kubernetes object with a `deletionTimestamp`. Kubernetes writes that before it deletes an object with
 /// finalizers, and deletes the object again if it comes back like that. Encryption at rest hides it.
 pub(crate) fn is_terminating(value: &[u8]) -> bool {
@@ -47,8 +59,8 @@ pub(crate) fn is_terminating(value: &[u8]) -> bool {
         }
         // Parsing is far slower than the search.
         [b'{', ..] if str::from_utf8(value).is_ok_and(|text| text.contains("\"deletionTimestamp\"")) => {
-            serde_json::from_slice::<Value>(value)
-                .is_ok_and(|it| it["metadata"]["deletionTimestamp"].is_string())
+            serde_json::from_slice::<JsonObject>(value)
+                .is_ok_and(|it| it.metadata.deletion_timestamp.is_some())
         }
         _ => false,
     }
@@ -74,5 +86,14 @@ mod tests {
         ] {
             assert_eq!(is_terminating(value), expected, "{}", value.escape_ascii());
         }
+    }
+
+    #[test]
+    fn a_value_may_be_nested_to_any_depth() {
+        let deep = "[".repeat(100_000) + &"]".repeat(100_000);
+        let json = format!(r#"{{"spec":{deep},"metadata":{{"deletionTimestamp":"2027-01-01T00:00:00Z"}}}}"#);
+        assert!(is_terminating(json.as_bytes()));
+        // Each byte starts a group of an unknown field.
+        assert!(!is_terminating(&[&b"k8s\0"[..], &[0x7b; 100_000]].concat()));
     }
 }

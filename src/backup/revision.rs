@@ -2,7 +2,7 @@
 
 use std::{fs::File, io, path::Path};
 
-use etcd_operator_core::{revision::above, version::EtcdVersion};
+use etcd_operator_core::{patches::STARTS_AT_SCHEDULED_COMPACTION, revision::above, version::EtcdVersion};
 
 use crate::{bolt, time};
 
@@ -50,7 +50,7 @@ impl Revisions {
 /// An older etcd needs the compaction marked as finished. Its history then stays in the file until the next one.
 pub(crate) fn raise(database: &Path, etcd: EtcdVersion) -> io::Result<u64> {
     let next = Revisions::read(database)?.next()?;
-    if etcd < EtcdVersion::new(3, 5, 14) {
+    if STARTS_AT_SCHEDULED_COMPACTION.missing_in(etcd).is_some() {
         bolt::put(database, b"meta", FINISHED, &position(next, 0))?;
     }
     bolt::put(database, b"meta", SCHEDULED, &position(next, 0))?;

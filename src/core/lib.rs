@@ -32,6 +32,6 @@ pub use evidence::{
 };
 pub use facts::{
     accounts, api, backoff, certificates, clients, condition, disk, etcd, former, history, ids, jwt, links,
-    login, no_proxy, nodes, observed, reason, record, revision, scheduler, situation, spec, stage, starts,
-    state, time, version, view, wal, window,
+    login, no_proxy, nodes, observed, patches, reason, record, revision, scheduler, situation, spec, stage,
+    starts, state, time, version, view, wal, window,
 };

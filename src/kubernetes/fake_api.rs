@@ -117,7 +117,6 @@ impl FakeApi {
         self.inner().carry_out(&RecordedRequest { method, path: path.to_owned(), query: String::new(), body })
     }
 
-    #[allow(dead_code, reason = "only for the tests that run the operator")]
     pub(crate) fn admit_with(&self, admission: Box<Admission>) {
         self.inner().admission = Some(admission);
     }

@@ -5,7 +5,6 @@ use std::{fmt::Debug, time::Duration};
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels, names};
 use etcd_operator_core::time::timeouts;
 use etcd_operator_kubectl::Failure;
-use etcd_operator_kubernetes::client::by_name;
 use etcd_operator_kubernetes::client::{
     deadline,
     error::{ApiFailure, Call},
@@ -91,7 +90,7 @@ impl Api {
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
     {
         let api = kube::Api::<K>::namespaced(self.0.clone(), namespace);
-        let found = self.read(|| by_name::find(&api, name)).await;
+        let found = self.read(|| api.get_opt(name)).await;
         found.map_err(api_error(format!("reading {} {namespace}/{name}", K::kind(&()))))
     }
 
@@ -182,7 +181,7 @@ impl Api {
         let Some(release) = annotations.get(RELEASE) else { return Ok(None) };
         let home =
             annotations.get("meta.helm.sh/release-namespace").map_or(observed.namespace(), String::as_str);
-        if !labels::is_value(release) || !by_name::is_name(home) {
+        if !labels::is_value(release) || !names::is_subdomain(home) {
             return Ok(None);
         }
         let named = ListParams::default().labels(&format!("name={release}"));
@@ -202,7 +201,7 @@ impl Api {
             (meta.name.clone().unwrap_or_default(), meta.namespace.clone().unwrap_or_default());
         let (all, here) = (ListParams::default(), Some(namespace.as_str()));
         let old = self.dynamic(Kind::LegacyCluster, &namespace);
-        let old = if legacy.standalone { Ok(None) } else { self.read(|| by_name::find(&old, &name)).await };
+        let old = if legacy.standalone { Ok(None) } else { self.read(|| old.get_opt(&name)).await };
         let old = old.map_err(api_error(format!("reading the old EtcdCluster {namespace}/{name}")))?;
         let old = old.as_ref().map(parse_legacy).transpose()?.filter(|old| old.metadata.uid == meta.uid);
         let clusters: Vec<EtcdCluster> = self.list(here, &all).await?;

@@ -7,7 +7,9 @@ use clap::{
     ArgAction, Args, Parser, Subcommand, ValueEnum,
     builder::{BoolishValueParser, OsStringValueParser, TypedValueParser as _},
 };
-use etcd_operator_api::{PvcSnapshotLocation, S3SnapshotLocation, SnapshotLocation, go_duration};
+use etcd_operator_api::{
+    CaSecretRef, PvcSnapshotLocation, S3SnapshotLocation, SnapshotLocation, go_duration,
+};
 use k8s_openapi::api::core::v1::LocalObjectReference;
 
 /// Migrates etcd clusters of the old API (etcd.aenix.io/v1alpha1), of a StatefulSet or of the Bitnami chart to
@@ -148,6 +150,17 @@ pub struct Backup {
     /// S3: Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in the namespace of each cluster
     #[arg(long, value_name = "SECRET")]
     pub backup_s3_credentials_secret: Option<String>,
+    /// S3: Secret with the CAs of the endpoint, in the namespace of each cluster
+    #[arg(long, value_name = "SECRET")]
+    pub backup_s3_ca_secret: Option<String>,
+    /// S3: key of the CAs in that Secret. Default: ca.crt
+    #[arg(long, value_name = "KEY", requires = "backup_s3_ca_secret")]
+    pub backup_s3_ca_key: Option<String>,
+    /// S3: accept any certificate of the endpoint
+    #[arg(long, default_value = "false", default_missing_value = "true", num_args = 0..=1, require_equals = true,
+          action = ArgAction::Set, value_parser = BoolishValueParser::new(), hide_default_value = true,
+          hide_possible_values = true)]
+    pub backup_s3_insecure_skip_tls_verify: bool,
     /// PVC: name of a PersistentVolumeClaim in the namespace of each cluster
     #[arg(long, value_name = "CLAIM")]
     pub backup_pvc_claim: Option<String>,
@@ -191,8 +204,9 @@ impl Backup {
     /// If the flags conflict or are incomplete.
     pub fn destination(&self) -> Result<Destination, String> {
         let s3 = [&self.backup_s3_endpoint, &self.backup_s3_bucket, &self.backup_s3_credentials_secret];
-        let details = [&self.backup_s3_key, &self.backup_s3_region].into_iter().any(Option::is_some);
-        let wants_s3 = details || self.backup_s3_force_path_style || s3.into_iter().any(Option::is_some);
+        let details = [&self.backup_s3_key, &self.backup_s3_region, &self.backup_s3_ca_secret];
+        let switches = self.backup_s3_force_path_style || self.backup_s3_insecure_skip_tls_verify;
+        let wants_s3 = switches || s3.into_iter().chain(details).any(Option::is_some);
         let wants_pvc = self.backup_pvc_claim.is_some() || self.backup_pvc_subpath.is_some();
         let chosen = [self.skip_backup, self.backup_dir.is_some(), wants_s3, wants_pvc];
         if chosen.into_iter().filter(|is| *is).count() > 1 {
@@ -212,6 +226,12 @@ impl Backup {
                         .to_owned(),
                 );
             };
+            let ca = self.backup_s3_ca_secret.clone().filter(|name| !name.is_empty());
+            if ca.is_some() && self.backup_s3_insecure_skip_tls_verify {
+                return Err("choose --backup-s3-ca-secret or --backup-s3-insecure-skip-tls-verify".to_owned());
+            }
+            let key =
+                self.backup_s3_ca_key.as_deref().filter(|key| !key.is_empty()).unwrap_or("ca.crt").to_owned();
             let s3 = S3SnapshotLocation {
                 endpoint,
                 bucket,
@@ -219,6 +239,8 @@ impl Backup {
                 credentials_secret_ref: LocalObjectReference { name: secret },
                 region: self.backup_s3_region.clone(),
                 force_path_style: self.backup_s3_force_path_style,
+                ca_secret_ref: ca.map(|name| Box::new(CaSecretRef { name, key, optional: false })),
+                insecure_skip_tls_verify: self.backup_s3_insecure_skip_tls_verify,
             };
             return Ok(Destination::Agent(SnapshotLocation { s3: Some(s3), ..Default::default() }));
         }
@@ -263,6 +285,23 @@ mod tests {
         assert_eq!(parse("--apply --skip-backup").backup.destination(), Ok(Destination::Skip));
         let version = Arguments::try_parse_from(["etcd-migrate", "version"]).unwrap();
         assert!(matches!(version.command, Some(Command::Version)));
+    }
+
+    #[test]
+    fn an_s3_store_has_a_ca_or_is_not_verified() {
+        let s3 = "--backup-s3-endpoint e --backup-s3-bucket b --backup-s3-credentials-secret c --backup-s3-";
+        let read = |flags: &str| match parse(&format!("{s3}{flags}")).backup.destination()? {
+            Destination::Agent(SnapshotLocation { s3: Some(s3), .. }) => Ok::<_, String>((
+                s3.ca_secret_ref.map(|ca| format!("{}/{}", ca.name, ca.key)),
+                s3.insecure_skip_tls_verify,
+            )),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(read("ca-secret a"), Ok((Some("a/ca.crt".into()), false)));
+        assert_eq!(read("ca-secret a --backup-s3-ca-key k"), Ok((Some("a/k".into()), false)));
+        assert_eq!(read("insecure-skip-tls-verify"), Ok((None, true)));
+        assert!(read("insecure-skip-tls-verify --backup-s3-ca-secret a").is_err());
+        assert!(Arguments::try_parse_from(["etcd-migrate", "--backup-s3-ca-key=k"]).is_err());
     }
 
     #[test]

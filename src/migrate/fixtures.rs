@@ -14,7 +14,7 @@ use crate::{
 };
 
 pub(crate) fn items(text: &str) -> Vec<Value> {
-    let mut list: Value = serde_yaml_ng::from_str(text).unwrap();
+    let mut list: Value = serde_saphyr::from_str(text).unwrap();
     serde_json::from_value(list["items"].take()).unwrap()
 }
 

@@ -10,8 +10,6 @@ use etcd_operator_migrate::{Arguments, run};
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // Must precede any use of TLS. It cannot fail, because no provider is installed yet.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {

@@ -208,9 +208,9 @@ fn manifest(cluster: &EtcdCluster) -> Value {
 /// writes for it, or they would outlive a rollback.
 fn retain(cluster: &EtcdCluster) -> Option<Step> {
     let change = json!({ "spec": { "storage": { "whenDeleted": null } } });
-    let is_due = !cluster.spec.storage.retains();
+    let is_due = cluster.spec.storage.when_deleted == Some(etcd_operator_api::WhenDeleted::Delete);
     let action = is_due.then(|| patch(Kind::EtcdCluster, &cluster.metadata, change, false));
-    step("keep the volumes if the EtcdCluster is deleted", action)
+    step("leave storage.whenDeleted to the operator's default", action)
 }
 
 /// The new operator logs in as root with a password. The old operator created root without one.

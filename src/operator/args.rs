@@ -8,9 +8,9 @@ use std::{
 
 use clap::{
     ArgAction, Parser,
-    builder::{BoolishValueParser, TypedValueParser as _},
+    builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser as _},
 };
-use etcd_operator_api::go_duration;
+use etcd_operator_api::{WhenDeleted, go_duration};
 use etcd_operator_kubernetes::access::scope;
 use kube::core::Selector;
 
@@ -58,6 +58,12 @@ pub(crate) struct Args {
     /// allows all below it.
     #[arg(long, env = "ALLOWED_ETCD_IMAGE_REPOSITORIES", value_delimiter = ',')]
     pub(crate) allowed_etcd_image_repositories: Vec<String>,
+
+    /// What happens to the volumes of a deleted EtcdCluster whose spec has no storage.whenDeleted. It applies to existing clusters too.
+    #[arg(long, env = "ETCD_OPERATOR_DEFAULT_WHEN_DELETED", default_value = "Retain",
+          value_parser = PossibleValuesParser::new(["Retain", "Delete"])
+              .map(|word| if word == "Delete" { WhenDeleted::Delete } else { WhenDeleted::Retain }))]
+    pub(crate) default_when_deleted: WhenDeleted,
 
     /// Maximum number of clusters that may replace a lost member at once. 0 disables replacement.
     #[arg(long, default_value = "5")]

@@ -92,6 +92,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         operator_image,
         etcd_image_repository,
         allowed_etcd_image_repositories,
+        default_when_deleted,
         max_concurrent_replacements,
         max_concurrent_rollouts,
         max_api_calls,
@@ -188,6 +189,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         cluster_domain,
         resolver_domain,
         certificate_lifetime: self_signed_lifetime,
+        when_deleted: default_when_deleted,
     };
     ready.unless({
         let caches = caches.clone();

@@ -45,7 +45,7 @@ fn config() -> Result<ServerConfig, Box<dyn std::error::Error + Send + Sync>> {
     let purpose = Purpose { server: true, client: false };
     let own = issue(signer, &Request { name: NAME, hosts: &[NAME.to_owned()], purpose, valid: 0..NEVER })?;
     let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes())?];
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(etcd_operator_pki::PROVIDER.clone());
     let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();
     Ok(config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(own.key.as_bytes())?)?)
 }

@@ -28,7 +28,9 @@ use crate::{
     verify::{check_pair_encoding, parse_ca_bundle, parse_presented},
 };
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+/// The only crypto provider in the build. rustls finds it by itself where a library names none.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange. ADR 8 says why it stays")]
+pub static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
 /// The signatures that a server may make in a handshake, and the curve that TLS 1.3 ties to each.

@@ -54,7 +54,7 @@ pub struct Request<'a> {
 
 /// A new self-signed CA. It can sign leaf certificates, but no intermediate CAs.
 pub fn issue_ca(name: &str, valid: Validity) -> Result<Issued, String> {
-    let key = KeyPair::generate().map_err(issue_error)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(issue_error)?;
     let certificate = ca_params(name, &valid).self_signed(&key).map_err(issue_error)?;
     Ok(Issued { certificate: encode(certificate.der()), key: key.serialize_pem() })
 }
@@ -72,7 +72,7 @@ pub fn issue(signer: Signer<'_>, request: &Request<'_>) -> Result<Issued, String
     let usages = [(request.purpose.server, Usage::ServerAuth), (request.purpose.client, Usage::ClientAuth)];
     params.extended_key_usages =
         usages.into_iter().filter(|(wanted, _)| *wanted).map(|(_, usage)| usage).collect();
-    let key = KeyPair::generate().map_err(issue_error)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(issue_error)?;
     let certificate = params.signed_by(&key, &issuer).map_err(issue_error)?;
     Ok(Issued { certificate: encode(certificate.der()), key: key.serialize_pem() })
 }

@@ -21,7 +21,7 @@ pub(crate) fn objects() -> BTreeMap<&'static str, Value> {
     let store = json!({"s3": {"endpoint": "https://s3.example.com", "bucket": "b", "key": "k", "credentialsSecretRef": {"name": "s3"}}});
     let db = json!({"name": "db"});
     let spec = json!({
-        "version": "3.6.16",
+        "version": "3.6.18",
         "tls": {"client": {"serverSecretRef": db, "operatorClientSecretRef": db}, "peer": {"secretRef": db}},
         "auth": {"enabled": true, "rootCredentialsSecretRef": db},
     });

@@ -1,7 +1,7 @@
 //! The NetworkPolicies, evaluated as Kubernetes specifies them against the labels of the Pods that the operator builds.
 
 use etcd_operator_api::names::{CLIENT_PORT, METRICS_PORT, PEER_PORT, RECORDER_PORT};
-use k8s_openapi::{apimachinery::pkg::apis::meta::v1::LabelSelector, serde::Deserialize as _};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::core::{Selector, SelectorExt as _};
 use serde_json::{Value, json};
 
@@ -31,10 +31,8 @@ impl Network {
         let deny = json!({"podSelector": {}, "policyTypes": directions});
         let mut policies = vec![(TENANT, deny.clone()), (HOME, deny)];
         for (namespace, text) in files {
-            let documents = serde_yaml_ng::Deserializer::from_str(text);
-            policies.extend(
-                documents.map(|d| (*namespace, Value::deserialize(d).expect("YAML")["spec"].clone())),
-            );
+            let documents = serde_saphyr::from_multiple::<Value>(text).expect("YAML");
+            policies.extend(documents.iter().map(|policy| (*namespace, policy["spec"].clone())));
         }
         Self(policies)
     }

@@ -9,7 +9,7 @@ use super::{GROUP, granted};
 /// The verbs and resources that the role `etcd-operator-LEVEL` allows.
 fn allowed(level: &str) -> BTreeSet<(String, String)> {
     let documents = include_str!("../../deploy/kustomize/base/user-roles.yaml").split("\n---\n");
-    let mut roles = documents.map(|text| serde_yaml_ng::from_str::<ClusterRole>(text).unwrap());
+    let mut roles = documents.map(|text| serde_saphyr::from_str::<ClusterRole>(text).unwrap());
     let role = roles.find(|role| role.metadata.name == Some(format!("etcd-operator-{level}"))).unwrap();
     let mut all = BTreeSet::new();
     for ((group, resource), verbs) in granted(&role.rules.unwrap()) {

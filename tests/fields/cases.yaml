@@ -4,7 +4,7 @@
 # The documents that edits start from. The seed selects one for each field. The Secrets `a` and `b` exist.
 starts:
   plain:
-    EtcdCluster: {version: 3.6.16, replicas: 3}
+    EtcdCluster: {version: 3.6.18, replicas: 3}
     EtcdSnapshotSchedule: &continuous
       clusterRef: {name: db}
       # No snapshot or defragmentation should be due during a test.
@@ -13,16 +13,16 @@ starts:
       continuous: {}
     EtcdDefragPolicy: &policy {clusterRef: {name: db}, schedule: *rarely}
   single:
-    EtcdCluster: {version: 3.6.16, replicas: 1}
+    EtcdCluster: {version: 3.6.18, replicas: 1}
     EtcdSnapshotSchedule: &periodic {clusterRef: {name: db}, schedule: *rarely, destination: {pvc: {claimName: a}}}
     EtcdDefragPolicy: *policy
   memory:
-    EtcdCluster: {version: 3.6.16, replicas: 3, storage: {medium: Memory, size: 1Gi}}
+    EtcdCluster: {version: 3.6.18, replicas: 3, storage: {medium: Memory, size: 1Gi}}
     EtcdSnapshotSchedule: *periodic
     EtcdDefragPolicy: *policy
   secured:
     EtcdCluster:
-      version: 3.6.16
+      version: 3.6.18
       replicas: 3
       tls: {client: {selfSigned: {}}, peer: {selfSigned: {}}}
       auth: {enabled: true, rootCredentialsSecretRef: {name: a}}
@@ -34,7 +34,7 @@ fromEveryStart: [EtcdCluster.storage.size, EtcdCluster.additionalMetadata.labels
 
 # Values instead of the generated ones, by the end of a field's name. The first is used where another field needs this one.
 values:
-  .version: [3.6.12, 9.9.9, 3.5.35, 3.7.3]
+  .version: [3.6.12, 9.9.9, 3.5.37, 3.7.5]
   .replicas: [5, 2, 1, 3]
   .storage.size: [8Gi, 2Gi, 1Mi]
   .storage: [{medium: "", size: 2Gi}, {medium: Memory, size: 2Gi}]
@@ -114,7 +114,7 @@ refused:
   StorageChangeRefused: ["*.storage.size=1Mi"]
   UserPasswordUnusable: ["*.passwordSecretRef.name=missing"]
   UserRoleUnknown: ["*.users[].roles[]=*"]
-  VersionStepRefused: ["*.version=3.5.35", "*.version=start"]
+  VersionStepRefused: ["*.version=3.5.37", "*.version=start"]
 
 # The differences that an edit may leave, and where the manual says so. `+` is a line of the edited cluster, and `-` one of
 # the new cluster.

@@ -97,7 +97,7 @@ pub(super) async fn edit(api: &Api, change: Value) {
 fn world(seed: u64) -> World {
     let world = World::new(seed);
     let key = json!({"metadata": {"name": "jwt"}, "data": {Jwt::KEY: ByteString("first".into())}});
-    let spec = json!({"version": "3.6.16", "replicas": 3,
+    let spec = json!({"version": "3.6.18", "replicas": 3,
         "tls": {"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}},
         "options": {"autoCompactionRetention": "1h", "jwt": {"secretRef": {"name": "jwt"}, "signMethod": "HS256"}},
         "auth": {"enabled": true, "rootCredentialsSecretRef": {"name": "a"},

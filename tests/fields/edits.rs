@@ -83,7 +83,7 @@ impl Intended {
 }
 
 pub(crate) static CASES: LazyLock<Cases> =
-    LazyLock::new(|| serde_yaml_ng::from_str(include_str!("cases.yaml")).unwrap());
+    LazyLock::new(|| serde_saphyr::from_str(include_str!("cases.yaml")).unwrap());
 
 /// The schema of the document.
 static SCHEMA: LazyLock<Value> = LazyLock::new(|| {

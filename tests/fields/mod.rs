@@ -258,7 +258,7 @@ fn edit(fields: &[&Field], seed: u64, is_complete: bool) {
 fn the_snapshot_count_falls_with_the_size_of_the_volumes() {
     let (world, edit) = (World::new(seed()), "EtcdCluster.storage.size=2Gi");
     let of =
-        |size: &str| json!({"EtcdCluster": {"version": "3.6.16", "replicas": 1, "storage": {"size": size}}});
+        |size: &str| json!({"EtcdCluster": {"version": "3.6.18", "replicas": 1, "storage": {"size": size}}});
     let large = world.apply(&of("8Gi")).unwrap();
     let mut shrunk = world.apply(&of("2Gi")).unwrap();
     let created = World::new(seed()).apply(&of("2Gi")).unwrap();

@@ -18,7 +18,7 @@ const CRL: &str = "db-server-crl";
 const APP: &str = "db-client-app";
 
 async fn create(api: &Api, fields: &Value) {
-    let mut spec = json!({"version": "3.6.16", "replicas": 3, "storage": {"whenDeleted": "Retain"},
+    let mut spec = json!({"version": "3.6.18", "replicas": 3, "storage": {"whenDeleted": "Retain"},
         "tls": {"client": {"selfSigned": {}}}, "clients": [{"name": "app"}, {"name": "other"}]});
     json_patch::merge(&mut spec, fields);
     let cluster =

@@ -57,7 +57,7 @@ fn number_after(words: &str, message: &str) -> u64 {
 /// A Ready cluster with these fields.
 fn start(fields: Value) -> World {
     let world = World::with_snapshots(1);
-    let mut spec = json!({"version": "3.6.16", "replicas": 3, "options": {"autoCompactionRetention": "0"}});
+    let mut spec = json!({"version": "3.6.18", "replicas": 3, "options": {"autoCompactionRetention": "0"}});
     json_patch::merge(&mut spec, &fields);
     let outcome = world.after(async |api| {
         let key = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "jwt"}, "data": jwt_key("first")});

@@ -26,7 +26,7 @@ pub(crate) fn read(path: &str) -> String {
 }
 
 fn yaml(path: &str) -> Value {
-    serde_yaml_ng::from_str(&read(path)).unwrap()
+    serde_saphyr::from_str(&read(path)).unwrap()
 }
 
 /// The files at or below a path.

@@ -86,11 +86,11 @@ impl World {
     }
 
     async fn start(upstream: Option<u16>, pair: Option<Pair>) -> Arc<Self> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let ca = Ca::new("ca");
         let pair = pair.unwrap_or_else(|| ca.sign(&["localhost", "127.0.0.1", "0.0.0.0", "api.test"]));
         let chain = vec![CertificateDer::from_pem_slice(pair.certificate.as_bytes()).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).unwrap();
+        #[expect(deprecated, reason = "the build has one crypto provider, so rustls cannot take a wrong one")]
         let tls = ServerConfig::builder().with_client_cert_verifier(Arc::new(AnyClient));
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -34,7 +34,7 @@ pub fn read(path: impl AsRef<Path>) -> String {
 
 /// Every alert.
 pub fn alerts() -> Vec<Value> {
-    let file: Value = serde_yaml_ng::from_str(&read(ALERTS)).unwrap();
+    let file: Value = serde_saphyr::from_str(&read(ALERTS)).unwrap();
     let groups = file["groups"].as_array().unwrap().iter();
     groups.flat_map(|group| group["rules"].as_array().unwrap().clone()).collect()
 }

@@ -53,4 +53,4 @@ annotations:
     - apiVersion: etcd-operator.cozystack.io/v1alpha2
       kind: EtcdCluster
       metadata: {name: example}
-      spec: {version: 3.6.16, storage: {size: 4Gi}, tls: {client: {selfSigned: {}}}, clients: [{name: app}]}
+      spec: {version: 3.6.18, storage: {size: 4Gi}, tls: {client: {selfSigned: {}}}, clients: [{name: app}]}

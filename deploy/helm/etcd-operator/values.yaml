@@ -23,6 +23,8 @@ manager:
   shards: 1
   # Maximum number of clusters that one replica rolls out at once. See docs/fleets.md.
   maxConcurrentRollouts: 20
+  # Retain or Delete: what happens to the volumes of a deleted EtcdCluster whose spec has no storage.whenDeleted.
+  defaultWhenDeleted: Retain
   # More flags, such as --replace-lost-node-after=2h. docs/cli.md lists them.
   extraArgs: []
   # Default: the resources of the plain manifest, which has no CPU limit.

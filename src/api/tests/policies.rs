@@ -9,7 +9,7 @@ use k8s_openapi::api::{
     networking::v1::NetworkPolicy,
 };
 use kube::core::cel::cel::{Context, Program, Value as CelValue, to_value};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 /// Every document, by kind and name.
@@ -19,10 +19,7 @@ fn documents() -> BTreeMap<(String, String), Value> {
     let texts = files.map(|file| std::fs::read_to_string(file).unwrap());
     let word = |value: &Value| value.as_str().unwrap().to_owned();
     texts
-        .flat_map(|text| {
-            let documents = serde_yaml_ng::Deserializer::from_str(&text);
-            documents.map(|document| Value::deserialize(document).unwrap()).collect::<Vec<_>>()
-        })
+        .flat_map(|text| serde_saphyr::from_multiple::<Value>(&text).unwrap())
         .map(|object| ((word(&object["kind"]), word(&object["metadata"]["name"])), object))
         .collect()
 }

@@ -46,7 +46,8 @@ fn every_rule_has_a_case_that_it_refuses() {
             let shared = match kind {
                 "EtcdMember" => path.contains("restore"),
                 "EtcdDefragPolicy" => path.ends_with(".rule"),
-                _ => false,
+                "EtcdSnapshot" => false,
+                _ => path.contains(".s3") && message.contains("caSecretRef"),
             };
             // The test below covers the rules that only explain a pattern.
             let explains = ["self.matches(\"", "isQuantity("]
@@ -192,6 +193,8 @@ fn the_golden_objects_really_set_every_field_of_our_own() {
             "certManager",
             "selfSigned",
             ".plaintext",
+            ".insecureSkipTLSVerify",
+            ".caSecretRef.optional",
             "rule.all",
             ".prefix",
             "skipSnapshot",
@@ -287,7 +290,7 @@ fn every_manifest_in_the_manual_is_admitted_whole() {
         let blocks = text.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
         for document in blocks.flat_map(|block| block.split("\n---\n")) {
             let place = format!("{}:\n{document}", page.display());
-            let manifest = serde_yaml_ng::from_str(document).unwrap_or_else(|e| panic!("{place}\n{e}"));
+            let manifest = serde_saphyr::from_str(document).unwrap_or_else(|e| panic!("{place}\n{e}"));
             let manifest = completed(manifest);
             if !manifest["kind"].as_str().unwrap().starts_with("Etcd") {
                 assert!(is_kept(&manifest, &as_foreign_kind(&manifest)), "{place}");

@@ -3,7 +3,6 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
-use chrono::NaiveDateTime;
 use etcd_operator_core::{
     kinds::windows::{Point, Span},
     time::Time,
@@ -28,12 +27,12 @@ const SKEW: Duration = Duration::from_secs(900);
 
 /// The name of a chain that begins now. Names sort by time.
 pub(crate) fn name(timeline: &str) -> String {
-    format!("{}-{timeline}", time::to_date(time::now()).format(START))
+    format!("{}-{timeline}", time::to_date(time::now()).strftime(START))
 }
 
 /// When the chain began.
 pub(crate) fn start(chain: &str) -> Option<Time> {
-    Some(time::from_date(NaiveDateTime::parse_and_remainder(chain, START).ok()?.0.and_utc()))
+    time::parse_utc(START, chain.split('-').next()?)
 }
 
 /// The names of all chains, oldest first.

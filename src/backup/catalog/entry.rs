@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use chrono::{DateTime, Utc};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -55,14 +55,14 @@ pub(crate) struct Entry {
     pub(crate) cluster: Option<String>,
     /// When that was created.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) cluster_created_at: Option<DateTime<Utc>>,
+    pub(crate) cluster_created_at: Option<Timestamp>,
     /// A hash of the CA of its Kubernetes cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<u32>,
     /// As in the header of a segment.
     pub(crate) recovery: u64,
     /// The cluster had reached the artifact's revision by then.
-    pub(crate) taken_at: DateTime<Utc>,
+    pub(crate) taken_at: Timestamp,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) recipients: Vec<String>,
     #[serde(rename = "hashKV", skip_serializing_if = "Option::is_none")]

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use etcd_operator_pki::object_store_config;
+use etcd_operator_pki::{PROVIDER, object_store_config};
 use http::StatusCode;
 use object_store::{
     ClientOptions, Error, RetryConfig,
     client::{HttpClient, HttpConnector},
 };
 use reqwest::{Certificate, Proxy};
+use rustls::crypto::CryptoProvider;
 use url::Url;
 
 use super::{
@@ -26,6 +27,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const RETIRED_KEY: &[&str] = &["KMS.Disabled", "KMS.KMSInvalidState", "KMS.NotFound"];
+
+/// How webpki and our own verifier refuse a certificate of another CA.
+const UNKNOWN_CA: [&str; 3] = ["UnknownIssuer", "CaUsedAsEndEntity", "an unknown CA"];
 
 /// What stores answer about the state of an object, and what that means. The status code alone would blame the credentials.
 const STATES: [(&[&str], &str); 3] = [
@@ -68,11 +72,14 @@ impl Provider {
         {
             return Failure::Transient(format!("cannot {what} {uri}: {cause}"));
         }
+        if UNKNOWN_CA.iter().any(|text| why.contains(text)) {
+            return Failure::Transient(format!(
+                "cannot {what} {uri}{}: no trusted CA has signed the store's certificate. Put its CA into ca.crt of the credentials Secret or into the Secret of s3.caSecretRef, or use --store-ca for kubectl etcd",
+                self.route
+            ));
+        }
         let hint = match error {
             Error::PermissionDenied { .. } => self.service.forbidden,
-            _ if why.contains("UnknownIssuer") => {
-                ". Put the store's CA into ca.crt of the credentials Secret, or use --store-ca for kubectl etcd"
-            }
             _ if self.status.get() == Some(StatusCode::BAD_REQUEST) => self.service.bad_request,
             _ => self.service.hints.iter().find(|(text, _)| why.contains(text)).map_or("", |(_, hint)| hint),
         };
@@ -121,29 +128,53 @@ pub(super) fn endpoint(typed: &str, field: &str) -> Result<Url, Failure> {
     url.ok().filter(plain).ok_or_else(bad)
 }
 
+/// What a location says about the certificate of its endpoint.
+pub(super) enum Trust {
+    /// These CAs in PEM, beside the public ones and those of the credentials Secret.
+    Cas(String),
+    AnyCertificate,
+}
+
 pub(super) fn build(
     settings: &Settings,
     endpoint: &Url,
     service: &'static Service,
 ) -> Result<(HttpClient, Provider), Failure> {
+    build_trusting(settings, endpoint, service, &Trust::Cas(String::new()))
+}
+
+pub(super) fn build_trusting(
+    settings: &Settings,
+    endpoint: &Url,
+    service: &'static Service,
+    trust: &Trust,
+) -> Result<(HttpClient, Provider), Failure> {
     let proxies = Proxies::read(settings)?;
     let proxy = proxies.choose(endpoint).map(|proxy| proxy.origin().ascii_serialization());
     let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
     let unusable = |cause: String| {
-        Failure::Transient(format!("ca.crt in the credentials Secret, or --store-ca, is not usable: {cause}"))
+        Failure::Transient(format!(
+            "the CA of s3.caSecretRef, of --store-ca or of ca.crt in the credentials Secret is not usable: {cause}"
+        ))
     };
     let bad = |error: reqwest::Error| unusable(with_cause(&error));
     // The image has no CA certificates.
     let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
     let own = settings.optional("STORE_CA").or_else(|| settings.optional("S3_CA")).unwrap_or_default();
-    let own: String = own.lines().flat_map(|line| [trim(line), "\n"]).collect();
-    // It fails if the program has installed one already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    // reqwest does not look for a provider. It fails if one is installed already.
+    let _ = CryptoProvider::clone(&PROVIDER).install_default();
     let builder = reqwest::Client::builder();
-    let builder = if Certificate::from_pem_bundle(own.as_bytes()).map_err(bad)?.is_empty() {
-        builder.tls_certs_only(public.iter().filter_map(|root| Certificate::from_der(root).ok()))
-    } else {
-        builder.tls_backend_preconfigured(object_store_config(public, own.as_bytes()).map_err(unusable)?)
+    let builder = match trust {
+        Trust::AnyCertificate => builder.tls_danger_accept_invalid_certs(true),
+        Trust::Cas(more) => {
+            let own: String = own.lines().chain(more.lines()).flat_map(|line| [trim(line), "\n"]).collect();
+            if !own.contains("-----BEGIN CERTIFICATE-----") {
+                builder.tls_certs_only(public.iter().filter_map(|root| Certificate::from_der(root).ok()))
+            } else {
+                builder
+                    .tls_backend_preconfigured(object_store_config(public, own.as_bytes()).map_err(unusable)?)
+            }
+        }
     };
     let client = builder
         .user_agent(concat!("etcd-operator-agent/", env!("CARGO_PKG_VERSION")))

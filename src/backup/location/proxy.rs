@@ -49,7 +49,7 @@ impl Proxies {
             return None;
         }
         let excluded = no_proxy::for_port(&self.excluded, url.port_or_known_default()?);
-        let matcher = Matcher::builder().all(proxy.origin().ascii_serialization()).no(excluded).build();
+        let matcher = Matcher::builder().all(proxy.origin().ascii_serialization()).no(excluded).build_lossy();
         matcher.intercept(&url.origin().ascii_serialization().parse().ok()?).map(|_| proxy.clone())
     }
 }

@@ -21,7 +21,7 @@ use self::{
 use super::{
     Folder as _,
     bucket::{Bucket, Object},
-    client::{self, Connector, Provider, Service},
+    client::{self, Connector, Provider, Service, Trust},
     objects::Objects,
 };
 use crate::{failure::Failure, settings::Settings};
@@ -63,8 +63,11 @@ impl Store {
             .with_disable_bulk_delete(true)
             // With this, object_store takes the endpoint as it is. In a `Path` it would refuse or drop empty segments.
             .with_virtual_hosted_style_request(true);
-        let (client, provider) = client::build(settings, &target.endpoint, &SERVICE)?;
-        let store = builder.clone().with_http_connector(Connector(client.clone())).build();
+        let (client, provider) =
+            client::build_trusting(settings, &target.endpoint, &SERVICE, &read_trust(settings)?)?;
+        // With a proxy and a CA of their own, the author of a spec could otherwise read the token that is sent to STS.
+        let (for_credentials, _) = client::build(settings, &target.endpoint, &SERVICE)?;
+        let store = builder.clone().with_http_connector(Connector(for_credentials)).build();
         let credentials =
             store.map_err(|error| unusable(target.endpoint.as_str(), &error))?.credentials().clone();
         let builder = builder.with_credentials(credentials.clone());
@@ -102,6 +105,25 @@ impl Store {
         });
         Ok(Bucket::new(objects.collect::<Result<_, _>>()?, self.provider.clone()))
     }
+}
+
+/// `s3.insecureSkipTLSVerify`, or the CAs of `s3.caSecretRef`: their text, or else their file.
+fn read_trust(settings: &Settings) -> Result<Trust, Failure> {
+    if settings.is_true("S3_INSECURE_SKIP_TLS_VERIFY") {
+        return Ok(Trust::AnyCertificate);
+    }
+    // The kubelet updates the file when the Secret is corrected.
+    let bad = |why: &str| Failure::Transient(format!("the Secret key that s3.caSecretRef names {why}"));
+    let bundle = match (settings.optional("S3_CA_BUNDLE"), settings.optional("S3_CA_FILE")) {
+        (Some(text), _) => text.into_bytes(),
+        (None, Some(file)) => std::fs::read(file).map_err(|_| bad("does not exist"))?,
+        (None, None) => return Ok(Trust::Cas(String::new())),
+    };
+    let text = String::from_utf8_lossy(&bundle).into_owned();
+    if !text.contains("-----BEGIN CERTIFICATE-----") {
+        return Err(bad("has no certificate in PEM. Save it as ASCII"));
+    }
+    Ok(Trust::Cas(text))
 }
 
 fn unusable(uri: &str, error: &dyn Display) -> Failure {

@@ -17,9 +17,18 @@ pub(super) struct Destination {
     folder: RefCell<Arc<dyn Folder>>,
 }
 
-/// The environment, with each of `CREDENTIAL_VARIABLES` read from the file of its name.
+/// The environment with the text of the store's CAs, so that a rotation changes the settings.
+fn with_ca() -> Settings {
+    let mut settings = env().clone();
+    if let Some(bundle) = optional("S3_CA_FILE").and_then(|file| fs::read_to_string(file).ok()) {
+        settings.set("S3_CA_BUNDLE", bundle);
+    }
+    settings
+}
+
+/// [`with_ca`], with each of `CREDENTIAL_VARIABLES` read from the file of its name.
 fn current() -> Settings {
-    let (mut settings, mount) = (env().clone(), optional("CREDENTIALS_DIR").unwrap_or_default());
+    let (mut settings, mount) = (with_ca(), optional("CREDENTIALS_DIR").unwrap_or_default());
     // The kubelet updates a Secret volume by swapping the symlink `..data` atomically. Resolve it once, so that all files are
     // from one version of the Secret.
     let folder = fs::canonicalize(Path::new(&mount).join("..data")).unwrap_or_else(|_| mount.into());
@@ -34,7 +43,8 @@ fn current() -> Settings {
 
 impl Destination {
     pub(super) async fn open() -> Result<Self, Failure> {
-        Ok(Self { settings: env().clone().into(), folder: location::folder(env()).await?.into() })
+        let settings = with_ca();
+        Ok(Self { folder: location::folder(&settings).await?.into(), settings: settings.into() })
     }
 
     pub(super) fn folder(&self) -> Arc<dyn Folder> {

@@ -8,6 +8,7 @@ use std::{
 use etcd_operator_core::{
     etcd::{EtcdFailure, MemberStatus},
     kinds::windows::Point,
+    patches::RELIABLE_WATCHES,
 };
 use etcd_operator_etcd::{Changes, Event, History, KeyValue, Watch};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -35,8 +36,6 @@ const SILENT_MARKS: u32 = 15;
 const CLOCK_BACK: Duration = Duration::from_secs(30);
 /// Events that are decoded at once. One revision can have a million.
 const BATCH: usize = 10_000;
-/// The first patch release of each minor whose watches neither lose nor repeat events.
-const RELIABLE: [(u32, u32); 2] = [(5, 22), (6, 2)];
 /// Calls for the TTLs of leases that are in flight at once, and how many answers are remembered.
 const LEASES: (usize, usize) = (16, 10_000);
 
@@ -118,11 +117,10 @@ async fn connect() -> Result<History, End> {
     };
     let version = history.status.version;
     if let Some(version) = version
-        && let Some((minor, patch)) =
-            RELIABLE.iter().find(|(minor, patch)| version.minor == *minor && version.patch < *patch)
+        && let Some(first) = RELIABLE_WATCHES.missing_in(version)
     {
         return Err(End::Fatal(Failure::Transient(format!(
-            "watches of etcd {version} can lose events. A continuous backup needs 3.{minor}.{patch} or newer"
+            "watches of etcd {version} can lose events. A continuous backup needs {first} or newer"
         ))));
     }
     Ok(history)

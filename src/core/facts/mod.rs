@@ -18,6 +18,7 @@ pub mod login;
 pub mod no_proxy;
 pub mod nodes;
 pub mod observed;
+pub mod patches;
 pub mod reason;
 pub mod record;
 pub mod revision;

@@ -15,7 +15,7 @@ pub struct EtcdVersion {
 
 /// A text that is not `major.minor.patch`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not an etcd version: expected three numbers such as 3.6.16")]
+#[error("{text:?} is not an etcd version: expected three numbers such as 3.6.18")]
 pub struct BadVersion {
     text: String,
 }
@@ -31,9 +31,6 @@ impl EtcdVersion {
     pub const fn minor_release(self) -> Self {
         Self { patch: 0, ..self }
     }
-
-    /// The first version with `/livez` and `/readyz`, without which a Pod cannot be probed safely.
-    pub const OLDEST: EtcdVersion = EtcdVersion::new(3, 5, 11);
 }
 
 impl fmt::Display for EtcdVersion {
@@ -67,7 +64,7 @@ mod tests {
     #[test]
     fn versions_are_compared_by_number_not_by_text() {
         let parse = |t: &str| t.parse::<EtcdVersion>().unwrap();
-        assert!(parse("3.5.9") < EtcdVersion::OLDEST);
+        assert!(parse("3.5.9") < parse("3.5.11"));
         assert!(parse("3.5.11") < parse("3.10.0"));
         assert_eq!(parse("v3.6.16"), parse("3.6.16"));
     }

@@ -15,7 +15,6 @@ pub(super) fn candidates() -> Vec<CompletionCandidate> {
     let flags = flags(std::env::args());
     // On its own thread, because the caller may be inside a runtime.
     let names = std::thread::spawn(move || -> io::Result<Vec<String>> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ask = async {
             let clusters = Kubernetes::open(&flags).await?.clusters(None, false).await?;

@@ -10,7 +10,6 @@ use etcd_operator_api::{
 };
 use etcd_operator_core::{disk, etcd::EtcdFailure};
 use etcd_operator_etcd::EtcdReads as _;
-use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
@@ -98,7 +97,7 @@ async fn check_room(kubernetes: &Kubernetes, selection: &Selection, voter: &Vote
     let (namespace, claim) = (member.namespace().unwrap_or_default(), names::pvc(name));
     let claims = kubernetes.api::<PersistentVolumeClaim>(&namespace);
     // The command needs no right to read PVCs.
-    let pvc = request(format!("reading PVC {namespace}/{claim}"), by_name::get(&claims, &claim)).await.ok();
+    let pvc = request(format!("reading PVC {namespace}/{claim}"), claims.get(&claim)).await.ok();
     match explain_no_room(member, pvc.as_ref(), voter.db_size, voter.in_use) {
         None => Ok(()),
         Some(why) => Err(Failure::refused(format!(

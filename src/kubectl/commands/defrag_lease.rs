@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use etcd_operator_api::EtcdCluster;
-use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::{
     api::coordination::v1::{Lease, LeaseSpec},
     apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
@@ -44,7 +43,7 @@ pub(super) async fn hold(
             cluster.name_any()
         ))
     };
-    let acquired = match request(doing(), by_name::find(&api, &name)).await {
+    let acquired = match request(doing(), api.get_opt(&name)).await {
         Ok(Some(lease)) if is_held(&lease) => return Err(taken()),
         Ok(Some(lease)) => request(doing(), api.replace(&name, &params, &renewed(lease.metadata))).await,
         Ok(None) => {

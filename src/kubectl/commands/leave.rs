@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use etcd_operator_api::EtcdMember;
 use etcd_operator_etcd::EtcdReads as _;
-use etcd_operator_kubernetes::client::by_name;
 
 use super::{Failure, Kubernetes, Screen, Selection, replace_member, request, required_pod};
 
@@ -15,7 +14,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let pod = required_pod(kubernetes, "leave")?;
     let members = kubernetes.api::<EtcdMember>(&kubernetes.namespace);
-    if request(format!("reading EtcdMember {pod}"), by_name::find(&members, pod)).await?.is_some() {
+    if request(format!("reading EtcdMember {pod}"), members.get_opt(pod)).await?.is_some() {
         return replace_member::run_to_end(kubernetes, pod, timeout, screen).await;
     }
     let selection = Selection::of(kubernetes, None).await?;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions};
-use etcd_operator_kubernetes::client::by_name;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Preconditions};
 
@@ -54,7 +53,7 @@ async fn delete(
     screen: &mut Screen<'_>,
 ) -> Result<(EtcdCluster, EtcdMember), Failure> {
     let members = kubernetes.api::<EtcdMember>(&kubernetes.namespace);
-    let member = request(format!("reading EtcdMember {name}"), by_name::get(&members, name)).await?;
+    let member = request(format!("reading EtcdMember {name}"), members.get(name)).await?;
     let Some(cluster) = kubernetes.find_cluster(&member.spec.cluster_name).await? else {
         return Err(Failure::refused(format!(
             "there is no EtcdCluster {}, so nothing would replace {name}. Nothing was changed",

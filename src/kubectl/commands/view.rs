@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use etcd_operator_etcd::EtcdReads as _;
-use etcd_operator_kubernetes::client::by_name;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
@@ -112,7 +111,7 @@ async fn frame(
         // Their exit code would tell a monitor that all is well.
         if let (View::Doctor | View::Health, Some(namespace)) = (view, namespace) {
             let namespaces = Api::<Namespace>::all(kubernetes.client.clone());
-            if let Ok(None) = request("reading the namespace", by_name::find(&namespaces, namespace)).await {
+            if let Ok(None) = request("reading the namespace", namespaces.get_opt(namespace)).await {
                 return Err(Failure::refused(format!("namespace {namespace} does not exist")));
             }
         }

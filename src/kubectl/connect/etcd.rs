@@ -17,7 +17,7 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_etcd::{Channels, Deadlines, Dialer, Etcd, EtcdReads as _, Stream, TlsConfig, Tunnel};
-use etcd_operator_kubernetes::client::{by_name, error::chain};
+use etcd_operator_kubernetes::client::error::chain;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use kube::{Api, ResourceExt as _, client::UpgradeConnectionError};
@@ -237,8 +237,7 @@ async fn certificates(
     server: &ServerTls,
     cluster: Option<&EtcdCluster>,
 ) -> Result<TlsConfig, Failure> {
-    let read =
-        async |name: String| request(format!("reading Secret {name}"), by_name::get(secrets, &name)).await;
+    let read = async |name: String| request(format!("reading Secret {name}"), secrets.get(&name)).await;
     tls(server, join_all(secret_candidates(server, cluster).into_iter().map(read)).await)
 }
 

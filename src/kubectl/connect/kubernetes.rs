@@ -8,7 +8,7 @@ use std::{
 };
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, GROUP, VERSION, labels, printable};
-use etcd_operator_kubernetes::client::{by_name, connect::ApiServer, error::ConfigError};
+use etcd_operator_kubernetes::client::{connect::ApiServer, error::ConfigError};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource, ResourceExt as _, api::ListParams, core::DeserializeGuard};
 use serde::de::DeserializeOwned;
@@ -86,7 +86,7 @@ impl Kubernetes {
         if namespace != own && is_cluster_kind(namespace) {
             // A namespace may have the name of the kind.
             let exists = async |namespace: &str| {
-                request("reading", by_name::get(&self.api::<EtcdCluster>(namespace), name)).await.is_ok()
+                request("reading", self.api::<EtcdCluster>(namespace).get(name)).await.is_ok()
             };
             match futures::join!(exists(namespace), exists(own)) {
                 (false, _) => namespace = own,
@@ -181,7 +181,7 @@ impl Kubernetes {
         let (namespace, name) = self.locate(name).await?;
         // Without the CRD the answer is a 404 that `get_opt` takes for an error.
         let read = async {
-            match by_name::get(&self.api::<EtcdCluster>(namespace), name).await {
+            match self.api::<EtcdCluster>(namespace).get(name).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
                 read => read.map(Some),
             }
@@ -221,7 +221,7 @@ impl Kubernetes {
     /// The cluster of this name in the command's namespace. None if it does not exist.
     pub(crate) async fn find_cluster(&self, name: &str) -> Result<Option<EtcdCluster>, Failure> {
         let api = self.api(&self.namespace);
-        request(format!("reading EtcdCluster {}/{name}", self.namespace), by_name::find(&api, name)).await
+        request(format!("reading EtcdCluster {}/{name}", self.namespace), api.get_opt(name)).await
     }
 }
 

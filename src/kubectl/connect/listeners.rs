@@ -90,6 +90,7 @@ fn session_certificate(
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone())?;
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    #[expect(deprecated, reason = "the build has one crypto provider, so rustls cannot take a wrong one")]
     let mut config = ServerConfig::builder()
         .with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build()?)
         .with_single_cert(vec![made.cert.der().clone()], key.into())?;

@@ -5,7 +5,6 @@ use std::sync::{Mutex, PoisonError};
 use etcd_operator_api::EtcdCluster;
 use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
 use etcd_operator_etcd::{Credentials, Etcd, Token};
-use etcd_operator_kubernetes::client::by_name;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -28,8 +27,7 @@ impl User {
         let named = secret(&kubernetes.flags, cluster, &kubernetes.namespace);
         let Some((namespace, name)) = named else { return Ok(None) };
         let found = kubernetes.api::<Secret>(&namespace);
-        let found =
-            request(format!("reading Secret {namespace}/{name}"), by_name::get(&found, &name)).await?;
+        let found = request(format!("reading Secret {namespace}/{name}"), found.get(&name)).await?;
         Self::of(&found).map(Some).ok_or_else(|| {
             Failure::refused(format!("Secret {namespace}/{name} has no password to log in to etcd with"))
         })

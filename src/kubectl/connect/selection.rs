@@ -3,7 +3,6 @@
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
 use etcd_operator_etcd::{EtcdReads as _, EtcdWrites as _};
-use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
@@ -35,7 +34,7 @@ impl Selection {
     pub(crate) async fn of(kubernetes: &Kubernetes, cluster: Option<&str>) -> Result<Self, Failure> {
         let Some(name) = &kubernetes.flags.pod else { return Self::of_cluster(kubernetes, cluster).await };
         let (namespace, api) = (&kubernetes.namespace, kubernetes.api(&kubernetes.namespace));
-        let pod: Pod = request(format!("reading Pod {namespace}/{name}"), by_name::get(&api, name)).await?;
+        let pod: Pod = request(format!("reading Pod {namespace}/{name}"), api.get(name)).await?;
         let cluster = match pod.labels().get(labels::CLUSTER) {
             Some(cluster) => kubernetes.find_cluster(cluster).await?,
             None => None,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use etcd_operator_kubernetes::client::by_name;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -26,9 +25,8 @@ pub(super) async fn read(api: Api<Secret>, observed: &Observation) -> (Vec<Certi
         |(port, flag)| observed.pods.iter().filter_map(move |pod| Some((port, secret_with(pod, flag)?)));
     let secrets: BTreeSet<(&str, String)> =
         [("client", "--cert-file"), ("peer", "--peer-cert-file")].into_iter().flat_map(mounted).collect();
-    let read = async |(_, name): &(&str, String)| {
-        request(format!("reading Secret {name}"), by_name::get(&api, name)).await
-    };
+    let read =
+        async |(_, name): &(&str, String)| request(format!("reading Secret {name}"), api.get(name)).await;
     let mut found = Vec::new();
     for ((port, _), answer) in secrets.iter().zip(join_all(secrets.iter().map(read)).await) {
         let data = match answer {

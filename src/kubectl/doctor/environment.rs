@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_api::{EtcdCluster, conditions::cut, names, pods::is_ready};
 use etcd_operator_core::{diagnosis::Expiry, time::Time};
-use etcd_operator_kubernetes::client::by_name;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::jiff::Timestamp;
@@ -118,7 +117,7 @@ async fn nodes(kubernetes: &Kubernetes, observed: &Observation) -> Result<Vec<No
     let names: BTreeSet<&str> =
         observed.pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).collect();
     let api = Api::<Node>::all(kubernetes.client.clone());
-    let read = async |name: &str| request(format!("reading Node {name}"), by_name::find(&api, name)).await;
+    let read = async |name: &str| request(format!("reading Node {name}"), api.get_opt(name)).await;
     let found = futures::future::try_join_all(names.into_iter().map(read)).await?;
     Ok(found.into_iter().flatten().collect())
 }

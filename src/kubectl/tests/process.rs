@@ -46,7 +46,7 @@ mod tests {
                 "sha256": format!("{:x}", Sha256::digest(&name))}));
             let mut krew = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../hack/krew"));
             let output = krew.arg(archives.path()).env("DOWNLOADS", "https://example.org").output().unwrap();
-            let manifest: Value = serde_yaml_ng::from_slice(&output.stdout).unwrap();
+            let manifest: Value = serde_saphyr::from_slice(&output.stdout).unwrap();
             assert_eq!(manifest["spec"]["platforms"], json!(expected), "{output:?}");
         }
     }

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_api::conditions::cut;
+use etcd_operator_api::{conditions::cut, names};
 use etcd_operator_core::ids::Uid;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt as _};
@@ -29,7 +29,6 @@ use crate::{
     access::secret_state::{SecretRefusal, SecretState},
     cache::{Key, Stores, WATCH_BACKOFF, jittered_delay},
     client::{
-        by_name,
         error::{ApiFailure, Call},
         keys::ClusterKey,
         limit::CallLimiter,
@@ -366,7 +365,7 @@ impl Shared {
 
     /// Starts a GET of this Secret. If one is in flight and does not return the `announced` version, another follows it.
     fn refetch(self: &Arc<Self>, key: &Key, entry: &mut Entry, announced: Option<String>) {
-        if !by_name::is_name(&key.1) {
+        if !names::is_subdomain(&key.1) {
             let why = match key.1.as_str() {
                 "" => "its name is empty",
                 _ => "its name is not valid. A name has at most 253 characters of a-z, 0-9, '-' and '.'",
@@ -416,7 +415,7 @@ impl Shared {
 
     async fn fetch(&self, (namespace, name): &Key) -> Result<Found, ApiFailure> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
-        let found = self.calls.acquire().await?.run(Call::Read, by_name::find(&api, name)).await?;
+        let found = self.calls.acquire().await?.run(Call::Read, api.get_opt(name)).await?;
         Ok(found
             .map_or((None, SecretState::Absent), |found| (found.resource_version(), SecretState::of(found))))
     }

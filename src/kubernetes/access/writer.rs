@@ -15,7 +15,7 @@ use k8s_openapi::{
 };
 use kube::{
     Api, Client, Resource,
-    api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy},
+    api::{DeleteParams, EvictParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -303,13 +303,10 @@ impl Writer {
     /// # Errors
     /// See [`Writer::create`]. [`ApiFailure::Throttled`] (429) while the PDB allows no disruption.
     pub async fn evict_pod(&self, target: &Target, grace: Option<u32>) -> Result<Deleted, ApiFailure> {
-        // Not `Api::evict`: it sends the options under a name that the API server ignores.
-        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": target.name},
-            "deleteOptions": {"preconditions": {"uid": target.uid}, "gracePeriodSeconds": grace}});
-        let params = PostParams::default();
-        let evict = |api: Api<Pod>| async move {
-            api.create_subresource::<_, Value>("eviction", &target.name, &params, &eviction).await
-        };
+        let preconditions = Some(Preconditions { uid: Some(target.uid.clone()), resource_version: None });
+        let options = DeleteParams { preconditions, grace_period_seconds: grace, ..DeleteParams::default() };
+        let params = EvictParams { delete_options: Some(options), ..EvictParams::default() };
+        let evict = |api: Api<Pod>| async move { api.evict(&target.name, &params).await };
         match self.send(Failpoint::EvictPod, &target.namespace, evict).await {
             Ok(_) => Ok(Deleted::Requested),
             Err(ApiFailure::NotFound) => Ok(Deleted::Gone),

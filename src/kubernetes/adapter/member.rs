@@ -167,7 +167,13 @@ impl Kubernetes {
             MemberAction::ClaimPvc { pvc_uid } => {
                 let Some(pvc) = self.pvc(key, &pvc_uid) else { return Ok(Outcome::Outdated) };
                 let Some(cluster) = self.stored_cluster(&key.cluster) else { return Ok(Outcome::Outdated) };
-                let wanted = volume_record::wanted(&pvc.metadata, &member, &cluster, true);
+                let wanted = volume_record::wanted(
+                    &pvc.metadata,
+                    &member,
+                    &cluster,
+                    self.0.settings.when_deleted,
+                    true,
+                );
                 let Some(change) = changed(&pvc.metadata, &wanted) else { return Ok(Outcome::Outdated) };
                 self.patch_pvc(&pvc, json!({ "metadata": change })).await
             }
@@ -278,7 +284,8 @@ impl Kubernetes {
     async fn create_pvc(&self, key: &MemberKey, member: &EtcdMember) -> ActionResult {
         let Some(cluster) = self.stored_cluster(&key.cluster) else { return Ok(Outcome::Outdated) };
         let mut wanted = resources::pvc(member).map_err(build_failure)?;
-        wanted.metadata = volume_record::wanted(&wanted.metadata, member, &cluster, false);
+        wanted.metadata =
+            volume_record::wanted(&wanted.metadata, member, &cluster, self.0.settings.when_deleted, false);
         let name = wanted.name_any();
         self.check_room_for_restore(key, &cluster, &wanted).await?;
         match self.0.writer.create(Failpoint::CreatePvc, &wanted).await? {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, WhenDeleted, names};
 use etcd_operator_core::{
     api::{ActionResult, Outcome},
     view::{MetadataDrift, Owned},
@@ -86,15 +86,25 @@ impl Repair {
     }
 
     /// Of a member's PVC.
-    pub(super) fn of_pvc(live: &ObjectMeta, member: &EtcdMember, cluster: &EtcdCluster) -> Self {
+    pub(super) fn of_pvc(
+        live: &ObjectMeta,
+        member: &EtcdMember,
+        cluster: &EtcdCluster,
+        default: WhenDeleted,
+    ) -> Self {
         let labelled = owners::is_of_member(live, member).then(|| resources::metadata_of(member));
-        Self::new(live, labelled.as_ref(), &volume_record::wanted(live, member, cluster, false))
+        Self::new(live, labelled.as_ref(), &volume_record::wanted(live, member, cluster, default, false))
     }
 
     /// Of a Secret. Without `labelled`, only its owner.
-    fn of_secret(live: &ObjectMeta, labelled: Option<&ObjectMeta>, cluster: &EtcdCluster) -> Self {
+    fn of_secret(
+        live: &ObjectMeta,
+        labelled: Option<&ObjectMeta>,
+        cluster: &EtcdCluster,
+        default: WhenDeleted,
+    ) -> Self {
         let mut owned = live.clone();
-        owners::set_or_retain(&mut owned, owners::of_secret(cluster));
+        owners::set_or_retain(&mut owned, owners::of_secret(cluster, default));
         Self::new(live, labelled, &owned)
     }
 
@@ -121,10 +131,14 @@ fn secret_labels(cluster: &EtcdCluster, live: &ObjectMeta) -> Option<ObjectMeta>
 }
 
 /// The drift of those Secrets.
-pub(super) fn secret_drift(cluster: &EtcdCluster, secrets: &[Arc<SecretData>]) -> Vec<MetadataDrift> {
+pub(super) fn secret_drift(
+    cluster: &EtcdCluster,
+    secrets: &[Arc<SecretData>],
+    default: WhenDeleted,
+) -> Vec<MetadataDrift> {
     let drift = |secret: &Arc<SecretData>| {
         let live = secret.metadata();
-        let mut repair = Repair::of_secret(&live, secret_labels(cluster, &live).as_ref(), cluster);
+        let mut repair = Repair::of_secret(&live, secret_labels(cluster, &live).as_ref(), cluster, default);
         for entry in &mut repair.entries {
             *entry = format!("{entry} on Secret {}", live.name.as_deref().unwrap_or_default());
         }
@@ -153,7 +167,8 @@ impl Kubernetes {
             Owned::Pvc => {
                 let pvc = self.find::<PersistentVolumeClaim>(namespace, &names::pvc(name));
                 let Some(pvc) = pvc else { return Ok(Outcome::Outdated) };
-                self.repair(Failpoint::PatchPvc, &*pvc, Repair::of_pvc(&pvc.metadata, member, &cluster)).await
+                let repair = Repair::of_pvc(&pvc.metadata, member, &cluster, self.0.settings.when_deleted);
+                self.repair(Failpoint::PatchPvc, &*pvc, repair).await
             }
             _ => Ok(Outcome::Outdated),
         }
@@ -179,7 +194,8 @@ impl Kubernetes {
     /// Repairs the metadata of each Secret that the operator has written.
     pub(super) async fn repair_secret_metadata(&self, key: &ClusterKey) -> ActionResult {
         let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
-        if !cluster.spec.storage.retains_secrets() && !self.cluster_is_live(key).await? {
+        let default = self.0.settings.when_deleted;
+        if !cluster.spec.storage.retains_secrets(default) && !self.cluster_is_live(key).await? {
             return Ok(Outcome::Outdated);
         }
         // All owners first: a label that the API server refuses must not keep a Secret from being retained.
@@ -188,7 +204,7 @@ impl Kubernetes {
             for secret in written_secrets(&cluster, |name| self.0.secrets.get(&key.namespace, name)) {
                 let live = secret.metadata();
                 let labelled = secret_labels(&cluster, &live).filter(|_| with_labels);
-                if let Some(change) = Repair::of_secret(&live, labelled.as_ref(), &cluster).change {
+                if let Some(change) = Repair::of_secret(&live, labelled.as_ref(), &cluster, default).change {
                     match self.0.writer.patch_secret(&secret.target()?, json!({ "metadata": change })).await {
                         Ok(now) => self.0.secrets.record_write(now),
                         // One client's label must not hold up the other Secrets.

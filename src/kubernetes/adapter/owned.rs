@@ -279,7 +279,14 @@ impl Kubernetes {
         if client_service::lacks_class(&live, &change) {
             change["spec"][client_service::CLASS] = self.default_class(&cluster).await?.into();
         }
-        self.patch(Service::PATCH, &*live, change).await
+        match self.patch(Service::PATCH, &*live, change.clone()).await {
+            // Older Kubernetes refuses the newer values. The other settings must not wait, and a warning reports the missing field.
+            Err(ApiFailure::Invalid(why)) if why.contains(client_service::TRAFFIC_DISTRIBUTION) => {
+                change["spec"][client_service::TRAFFIC_DISTRIBUTION] = serde_json::Value::Null;
+                self.patch(Service::PATCH, &*live, change).await
+            }
+            outcome => outcome,
+        }
     }
 
     /// The class that admission gives a new LoadBalancer. The AWS Load Balancer Controller claims only those, and a Service that

@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use etcd_operator_api::{EtcdCluster, EtcdClusterStatus};
+use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, WhenDeleted};
 use etcd_operator_core::{
     ids::Uid,
     observed::ObservedMember,
@@ -39,8 +39,8 @@ impl PartsCache {
         lock(&self.0).get(cluster).cloned()
     }
 
-    pub(super) fn of(&self, cluster: &Uid, cached: &CachedObjects) -> Arc<Parts> {
-        let parts = Arc::new(Parts::new(cached, self.last(cluster).as_deref()));
+    pub(super) fn of(&self, cluster: &Uid, cached: &CachedObjects, default: WhenDeleted) -> Arc<Parts> {
+        let parts = Arc::new(Parts::new(cached, self.last(cluster).as_deref(), default));
         if cached.is_nothing() {
             lock(&self.0).remove(cluster);
         } else {
@@ -72,7 +72,7 @@ struct MemberInputs {
 
 impl Parts {
     /// Takes from `last` what was built from the same inputs.
-    pub(super) fn new(cached: &CachedObjects, last: Option<&Self>) -> Self {
+    pub(super) fn new(cached: &CachedObjects, last: Option<&Self>, default: WhenDeleted) -> Self {
         let cluster = LazyCell::new(|| cached.cluster.as_deref().map(essence));
         let cluster_version = cached.cluster.as_ref().and_then(|cluster| version(&cluster.metadata));
         let essence = match last.filter(|last| last.version.is_some() && last.version == cluster_version) {
@@ -96,7 +96,8 @@ impl Parts {
             };
             let mut known = last.iter().filter(|_| inputs.version.is_some()).flat_map(|last| &last.members);
             let known = known.find(|known| known.0 == inputs).cloned();
-            known.unwrap_or_else(|| Arc::new((inputs, view_of_member(member, cluster.as_ref(), get))))
+            known
+                .unwrap_or_else(|| Arc::new((inputs, view_of_member(member, cluster.as_ref(), default, get))))
         };
         let check = || Arc::new(cluster.as_ref().map(|cluster| tls::check(cluster, get)).unwrap_or_default());
         let tls = last.map_or_else(check, |last| last.tls.clone());
@@ -141,6 +142,7 @@ fn essence(cluster: &EtcdCluster) -> EtcdCluster {
 pub(super) fn view_of_member(
     cached: &CachedMember,
     cluster: Option<&EtcdCluster>,
+    default: WhenDeleted,
     get: impl GetSecret,
 ) -> ObservedMember {
     let object = &*cached.object;
@@ -157,7 +159,8 @@ pub(super) fn view_of_member(
         found => present(found.as_ref().map(|p| observed::pod(p, object))),
     };
     let of_pod = live_pod.zip(cluster).map(|(pod, cluster)| Repair::of_pod(&pod, object, cluster, get));
-    let of_pvc = live_pvc.zip(cluster).map(|(pvc, cluster)| Repair::of_pvc(&pvc.metadata, object, cluster));
+    let of_pvc =
+        live_pvc.zip(cluster).map(|(pvc, cluster)| Repair::of_pvc(&pvc.metadata, object, cluster, default));
     // The PVC first: whether it outlives the cluster matters most.
     let metadata_drift = [
         of_pvc.unwrap_or_default().metadata_drift(Owned::Pvc),
@@ -200,7 +203,7 @@ mod tests {
         cluster(&mut now).status = Some(EtcdClusterStatus::default());
         let mut then = again(&now);
         change(&mut then);
-        let [now, then] = [now, then].map(|cached| cache.of(&"uid".into(), &cached));
+        let [now, then] = [now, then].map(|cached| cache.of(&"uid".into(), &cached, WhenDeleted::Retain));
         (!Arc::ptr_eq(&now.tls, &then.tls), !Arc::ptr_eq(&now.members[0], &then.members[0]))
     }
 
@@ -229,8 +232,12 @@ mod tests {
     #[test]
     fn a_cluster_that_is_gone_is_forgotten() {
         let cache = PartsCache::default();
-        cache.of(&"uid".into(), &cached());
-        cache.of(&"uid".into(), &CachedObjects { cluster: None, members: vec![], ..cached() });
+        cache.of(&"uid".into(), &cached(), WhenDeleted::Retain);
+        cache.of(
+            &"uid".into(),
+            &CachedObjects { cluster: None, members: vec![], ..cached() },
+            WhenDeleted::Retain,
+        );
         assert!(lock(&cache.0).is_empty());
     }
 }

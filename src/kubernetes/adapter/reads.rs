@@ -67,7 +67,12 @@ impl KubeReads for Kubernetes {
         if self.0.secrets.is_loading(key) {
             return Presence::Unknown;
         }
-        let m = view_of_member(&self.cached_member(key, member), None, |_: &str| SecretState::Unknown);
+        let m = view_of_member(
+            &self.cached_member(key, member),
+            None,
+            self.0.settings.when_deleted,
+            |_: &str| SecretState::Unknown,
+        );
         present(endpoint(&m, observed::cluster(&cluster).recorded.cluster_id).map(|to| (m.member.uid, to)))
     }
 
@@ -103,7 +108,13 @@ impl KubeReads for Kubernetes {
         if cached.is_nothing() {
             self.0.secrets.unsubscribe(key);
         }
-        let view = |cached: &_| view_of(cached, &self.0.parts.of(&key.uid, cached), &self.0.settings);
+        let view = |cached: &_| {
+            view_of(
+                cached,
+                &self.0.parts.of(&key.uid, cached, self.0.settings.when_deleted),
+                &self.0.settings,
+            )
+        };
         self.0.views.of(&key.uid, cached, view)
     }
 
@@ -173,7 +184,8 @@ impl KubeReads for Kubernetes {
                 }
                 of.data_unknown = false;
             }
-            let parts = Parts::new(&cached, this.0.parts.last(&key.uid).as_deref());
+            let parts =
+                Parts::new(&cached, this.0.parts.last(&key.uid).as_deref(), this.0.settings.when_deleted);
             Ok(Arc::new(view_of(&cached, &parts, &this.0.settings)))
         }
         .boxed()
@@ -262,7 +274,7 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
     let cluster = cached.cluster.as_deref();
     let secrets = cluster.map(|cluster| metadata_drift::written_secrets(cluster, get)).unwrap_or_default();
     if let Some(cluster) = cluster {
-        metadata_drift.extend(metadata_drift::secret_drift(cluster, &secrets));
+        metadata_drift.extend(metadata_drift::secret_drift(cluster, &secrets, settings.when_deleted));
         for object in owned::needed(cluster) {
             let (state, entries) =
                 owned::state(object, cached.own.get(&object), cluster, &settings.cluster_domain);
@@ -325,9 +337,10 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
                 view.client_service_keeps_selector = keeps_selector(&service);
                 view.warnings.splice(..0, client_service::warnings(&service, cluster));
             }
-            let unretained = (cluster.spec.storage.retains_secrets() && view.recorded.cluster_id.is_some())
-                .then(|| unretained(cached, &secrets))
-                .flatten();
+            let unretained = (cluster.spec.storage.retains_secrets(settings.when_deleted)
+                && view.recorded.cluster_id.is_some())
+            .then(|| unretained(cached, &secrets))
+            .flatten();
             ClusterView { tls, root, users, pre_upgrade_snapshot, in_place, unretained, ..view }
         })),
         objects,

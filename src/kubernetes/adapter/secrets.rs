@@ -91,7 +91,10 @@ impl Kubernetes {
         let (Some(mut secret), Some(cluster)) = (secret, self.stored_cluster(key)) else {
             return Ok(Outcome::Outdated);
         };
-        owners::set_or_retain(&mut secret.metadata, owners::of_secret(&cluster));
+        owners::set_or_retain(
+            &mut secret.metadata,
+            owners::of_secret(&cluster, self.0.settings.when_deleted),
+        );
         let name = secret.name_any();
         // The operator must be able to read the Secret back, or it would disagree with the members about the content.
         if let Some(why) = too_large(&secret) {

@@ -1,6 +1,5 @@
 //! The HTTP client for the API server: configuration, timeouts and errors. It never retries.
 
-pub mod by_name;
 pub mod connect;
 pub(crate) mod decode;
 pub mod error;
@@ -36,6 +35,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// dead connection is noticed. kube-runtime allows 5 s more.
 pub(crate) const WATCH_SECONDS: u32 = 50;
 
+/// How long a response may take to begin. Five seconds later kube-runtime would repeat the watch without an error, and the
+/// cache would pass for current.
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64);
+
 /// Longer than a live API server is ever silent: it closes a watch after [`WATCH_SECONDS`], and any other request after 60 s
 /// (its `--request-timeout`).
 const READ_TIMEOUT: Duration = Duration::from_secs(65);
@@ -48,7 +51,7 @@ pub struct ConnectError(#[from] ConfigError);
 /// Loads the given kubeconfig, else KUBECONFIG or `~/.kube/config`, else the service account.
 ///
 /// kube's retries are off. They repeat writes that may have landed, for minutes, after the writer has checked the Lease only
-/// once. Lists and watches of the cache are limited only by [`READ_TIMEOUT`]. Every other call goes through [`deadline`].
+/// once. Lists and watches of the cache are limited only by [`HEADERS_TIMEOUT`] and [`READ_TIMEOUT`]. Every other call goes through [`deadline`].
 ///
 /// # Errors
 /// If there is no usable configuration. The message lists the places that were searched.
@@ -82,7 +85,8 @@ pub async fn client(server: &ApiServer, on_request: OnRequest) -> Result<Client,
     let retry_layer = tower::util::MapResultLayer::new(retry_after::into_status_error);
     let timeout_layer =
         tower::util::MapRequestLayer::new(|request| with_server_timeout(request, timeouts::API_CALL));
-    let builder = server.log_in().await?.with_layer(&timeout_layer);
+    let headers_layer = tower::timeout::TimeoutLayer::new(HEADERS_TIMEOUT);
+    let builder = server.log_in().await?.with_layer(&timeout_layer).with_layer(&headers_layer);
     Ok(page_size::bounded(builder.with_layer(&layer).with_layer(&retry_layer).build()))
 }
 

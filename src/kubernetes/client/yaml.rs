@@ -61,8 +61,9 @@ mod tests {
             "",
             "\u{85}\u{2028}"
         ]);
-        // This reader is a port of libyaml, as kubectl's is.
         let nested = json!([{ "values": texts }]);
-        assert_eq!(serde_yaml_ng::from_str::<Value>(&to_string(&nested).unwrap()).unwrap(), nested);
+        let text = to_string(&nested).unwrap();
+        assert_eq!(from_str::<Value>(&text).unwrap(), nested);
+        assert!(!text.contains('\t'), "kubectl rejects a block scalar that begins with a tab: {text}");
     }
 }

@@ -4,13 +4,10 @@
 use std::collections::BTreeMap;
 
 use etcd_operator_api::EtcdCluster;
-use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_core::{patches::RECEIVES_LONG_CHAINS, version::EtcdVersion};
 use etcd_operator_pki::{self as pki, TLS_CRT};
 
 use crate::access::secret_state::SecretData;
-
-/// The first etcd that is built with Go 1.23. It receives a chain of 256 KiB, which is more than a usable Secret can hold.
-const RECEIVES_LONG_CHAINS: EtcdVersion = EtcdVersion::new(3, 5, 19);
 
 /// Checks the server's chain, which the operator, its helper Pods and the plugin receive.
 pub(super) fn check_server_chain(secret: &SecretData) -> Result<(), String> {
@@ -22,7 +19,7 @@ pub(super) fn check_peer_chain(cluster: &EtcdCluster, secret: &SecretData) -> Re
     let running = cluster.status.iter().flat_map(|status| &status.running_version);
     let versions = running.flat_map(|all| all.split(',')).chain([cluster.spec.version.as_str()]);
     let oldest = versions.filter_map(|version| version.trim().parse::<EtcdVersion>().ok()).min();
-    if oldest.is_none_or(|oldest| oldest >= RECEIVES_LONG_CHAINS) {
+    if oldest.and_then(|oldest| RECEIVES_LONG_CHAINS.missing_in(oldest)).is_none() {
         return Ok(());
     }
     check_server_chain(secret)

@@ -1,6 +1,6 @@
 //! The desired record and owners of a member's PVC.
 
-use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdMember, VolumeRecord, labels};
+use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdMember, VolumeRecord, WhenDeleted, labels};
 use etcd_operator_core::{ids::ClusterId, record::ClusterRecord, topics::recovery::fencing};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt as _;
@@ -99,6 +99,7 @@ pub(crate) fn wanted(
     live: &ObjectMeta,
     member: &EtcdMember,
     cluster: &EtcdCluster,
+    default: WhenDeleted,
     claim: bool,
 ) -> ObjectMeta {
     let mut wanted = live.clone();
@@ -108,7 +109,7 @@ pub(crate) fn wanted(
         return wanted;
     }
     let claimed = claim || owners::is_claimed(live, member) || !owners::is_adopted(member);
-    let retain = ours && owners::retains_pvc(member, cluster);
+    let retain = ours && owners::retains_pvc(member, cluster, default);
     // After a restore has replaced the member, the cluster ID in the status is no longer the member's.
     let kept = VolumeRecord::of(live).filter(|_| left_behind && !claim);
     let record = kept
@@ -117,7 +118,7 @@ pub(crate) fn wanted(
         .map(|record| VolumeRecord { retain, ..record });
     // Without the record, a PVC that has lost its owners could not be distinguished from one that a user keeps.
     if ours && (record.is_some() || (retain && !claimed)) {
-        owners::set_or_retain(&mut wanted, owners::of_pvc(live, member, cluster));
+        owners::set_or_retain(&mut wanted, owners::of_pvc(live, member, cluster, default));
     }
     let annotations = wanted.annotations.get_or_insert_default();
     if let Some(record) = record.filter(|record| VolumeRecord::of(live).as_ref() != Some(record)) {

@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_new_replica_joins_the_stored_table_and_takes_no_shard_of_another() {
         let list = include_str!("../../../tests/fixtures/stored/809b855/shards.yaml");
-        let mut list: serde_json::Value = serde_yaml_ng::from_str(list).unwrap();
+        let mut list: serde_json::Value = serde_saphyr::from_str(list).unwrap();
         let mut lease: Lease = serde_json::from_value(list["items"][0].take()).unwrap();
         let settings = LeaseSettings {
             identity: "new".into(),

@@ -33,7 +33,7 @@ use tokio::{
 
 use crate::{
     client::{
-        by_name, deadline,
+        deadline,
         error::{ApiFailure, Call},
         for_slow_writes,
     },
@@ -272,12 +272,10 @@ impl Candidate {
         let wall = self.shared.wall();
         let lease = match self.unchanged() {
             Some(lease) => lease,
-            None => {
-                match deadline(Call::Read, LEASE_CALL, by_name::find(&self.api, &self.settings.name)).await? {
-                    Some(lease) => lease,
-                    None => return self.create(started, wall).await,
-                }
-            }
+            None => match deadline(Call::Read, LEASE_CALL, self.api.get_opt(&self.settings.name)).await? {
+                Some(lease) => lease,
+                None => return self.create(started, wall).await,
+            },
         };
         let record = Record::of(&lease);
         // Without the table it is not known which shards are free, until the Lease has expired.
@@ -432,7 +430,7 @@ impl Candidate {
     async fn release(&mut self) -> Result<(), ApiFailure> {
         let lease = match self.unchanged() {
             Some(lease) => lease,
-            None => deadline(Call::Read, LEASE_CALL, by_name::get(&self.api, &self.settings.name)).await?,
+            None => deadline(Call::Read, LEASE_CALL, self.api.get(&self.settings.name)).await?,
         };
         let record = Record::of(&lease);
         if record.holder.as_deref() != Some(self.holder()) {

@@ -4,7 +4,7 @@
 //! keeps it private. The Service records them, so that a setting which leaves the spec is removed, and one that a user made by
 //! hand stays. The exception is an edit that exposes a cluster which lets every client in.
 
-use etcd_operator_api::{EtcdCluster, labels};
+use etcd_operator_api::{EtcdCluster, TRAFFIC_DISTRIBUTIONS, labels};
 use etcd_operator_core::{reason::Reason, spec::SpecWarning};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::owners;
 
 /// Kubernetes drops this field before 1.31.
-const TRAFFIC_DISTRIBUTION: &str = "trafficDistribution";
+pub(crate) const TRAFFIC_DISTRIBUTION: &str = "trafficDistribution";
 /// Kubernetes refuses source ranges on any other type than LoadBalancer, and would then keep the load balancer.
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const RANGES: &str = "loadBalancerSourceRanges";
@@ -42,6 +42,14 @@ fn is_exposed(service: &Service) -> bool {
     })
 }
 
+fn annotated_distribution(cluster: &EtcdCluster) -> Option<&str> {
+    cluster
+        .annotations()
+        .get(labels::TRAFFIC_DISTRIBUTION)
+        .map(|value| value.trim())
+        .filter(|value| !value.is_empty())
+}
+
 #[derive(Serialize, Deserialize, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 struct Applied {
@@ -56,7 +64,9 @@ struct Applied {
 
 impl Applied {
     fn wanted(cluster: &EtcdCluster) -> Self {
-        let Some(settings) = &cluster.spec.client_service else { return Self::default() };
+        let mut settings = cluster.spec.client_service.clone().unwrap_or_default();
+        let annotated = annotated_distribution(cluster).filter(|value| TRAFFIC_DISTRIBUTIONS.contains(value));
+        settings.traffic_distribution = settings.traffic_distribution.or(annotated.map(str::to_owned));
         let all = json!(settings);
         let own = settings.annotations.iter().filter(|(key, _)| !labels::is_reserved(key));
         Self {
@@ -194,12 +204,21 @@ pub(crate) fn warnings(live: &Service, cluster: &EtcdCluster) -> Vec<SpecWarning
     let other_class = "the client Service keeps its loadBalancerClass, which Kubernetes does not change. Delete the Service, and the operator creates one with that class and another address";
     let is_dropped = spec.traffic_distribution.is_none()
         && Applied::recorded(live).spec.contains_key(TRAFFIC_DISTRIBUTION);
-    let dropped = "the client Service has not kept clientService.trafficDistribution, which needs Kubernetes 1.31. Remove the field. To try again, add it again";
+    let dropped = "the client Service has not taken its trafficDistribution. PreferClose needs Kubernetes 1.31, and the other values 1.34. Remove that field or annotation. To try again, add it again";
+    let unknown =
+        annotated_distribution(cluster).filter(|value| !TRAFFIC_DISTRIBUTIONS.contains(value)).map(|_| {
+            format!(
+                "the annotation {} is ignored. Set it to one of {}",
+                labels::TRAFFIC_DISTRIBUTION,
+                TRAFFIC_DISTRIBUTIONS.join(", ")
+            )
+        });
     let all = [
         (Reason::ClientServiceFieldIgnored, held_back(live, cluster)),
         (Reason::ClusterExposed, may_be_public.then(|| public.to_owned())),
         (Reason::ClientServiceFieldIgnored, has_other_class.then(|| other_class.to_owned())),
         (Reason::ClientServiceFieldIgnored, is_dropped.then(|| dropped.to_owned())),
+        (Reason::ClientServiceFieldIgnored, unknown),
     ];
     all.into_iter().filter_map(|(reason, message)| Some(SpecWarning { reason, message: message? })).collect()
 }
@@ -363,6 +382,29 @@ mod tests {
         for is_on in [false, true] {
             cluster.status = from_value(json!({"clusterID": "1", "authEnabled": is_on})).unwrap();
             assert_eq!(patch(&client_service(&cluster, None).unwrap(), &cluster).is_some(), is_on);
+        }
+    }
+
+    #[test]
+    fn the_annotation_sets_the_traffic_distribution_unless_the_field_does() {
+        let mut live = client_service(&cluster(&Value::Null), None).unwrap();
+        for (annotation, field, wanted, is_warned) in [
+            (Some("PreferClose"), None, Some("PreferClose"), false),
+            (Some("PreferClose"), Some("PreferSameNode"), Some("PreferSameNode"), false),
+            (Some("nearby"), None, None, true),
+            (Some("PreferSameZone"), None, Some("PreferSameZone"), false),
+            (None, None, None, false),
+        ] {
+            let mut cluster = cluster(&json!(field.map(|value| json!({TRAFFIC_DISTRIBUTION: value}))));
+            cluster
+                .annotations_mut()
+                .extend(annotation.map(|value| (labels::TRAFFIC_DISTRIBUTION.into(), value.into())));
+            let warning;
+            (live, warning) = settled(&live, &cluster);
+            assert_eq!(
+                (json!(live.spec)[TRAFFIC_DISTRIBUTION].as_str(), warning.is_some()),
+                (wanted, is_warned)
+            );
         }
     }
 

@@ -7,6 +7,7 @@ use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, labels, names};
 use etcd_operator_core::{
     certificates::{PeerCheck, Port},
     disk::{DEFAULT_QUOTA, PodBudget},
+    patches::{HEALTH_ENDPOINTS, STOPS_GRPC_ON_DEFRAG},
     stage::Stage,
     version::EtcdVersion,
 };
@@ -185,7 +186,10 @@ fn start<'a>(member: &'a EtcdMember, host: &str) -> Result<CommandLine<'a>, Flag
         .version
         .parse()
         .map_err(|source| FlagError::BadVersion { member: name.to_owned(), source })?;
-    if version.major != 3 || !MINORS.contains(&version.minor) || version < EtcdVersion::OLDEST {
+    if version.major != 3
+        || !MINORS.contains(&version.minor)
+        || HEALTH_ENDPOINTS.missing_in(version).is_some()
+    {
         return Err(FlagError::UnknownVersion { member: name.to_owned(), version });
     }
     let mut line = CommandLine { member: name, version, args: Vec::new() };
@@ -227,7 +231,7 @@ const CORRUPT_CHECK_TIME: &str = "4h";
 /// During a defragmentation the member fails gRPC health checks, so clients that make them go to other members.
 fn features(line: &mut CommandLine<'_>) -> Result<(), FlagError> {
     if line.version.minor == 5 {
-        if line.version.patch >= 14 {
+        if STOPS_GRPC_ON_DEFRAG.missing_in(line.version).is_none() {
             line.push("experimental-stop-grpc-service-on-defrag", "true")?;
         }
         line.push("experimental-initial-corrupt-check", "true")?;

@@ -3,7 +3,7 @@
 //! An object with a member's data has two owners, the EtcdMember and the EtcdCluster, so that Kubernetes never deletes it
 //! with the EtcdMember alone. A retained object has no owner, and is recognised by its name and labels.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, VolumeRecord, labels};
+use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, VolumeRecord, WhenDeleted, labels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::ResourceExt as _;
 
@@ -122,8 +122,8 @@ pub(crate) fn of_cluster_object(cluster: &EtcdCluster) -> Vec<OwnerReference> {
 }
 
 /// The owner of a Secret that the operator writes.
-pub(crate) fn of_secret(cluster: &EtcdCluster) -> Vec<OwnerReference> {
-    if cluster.spec.storage.retains_secrets() { Vec::new() } else { of_cluster_object(cluster) }
+pub(crate) fn of_secret(cluster: &EtcdCluster, default: WhenDeleted) -> Vec<OwnerReference> {
+    if cluster.spec.storage.retains_secrets(default) { Vec::new() } else { of_cluster_object(cluster) }
 }
 
 /// The owners of a member's Pod.
@@ -137,16 +137,21 @@ fn has_data(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
 }
 
 /// Whether a member's PVC should outlive the cluster.
-pub(crate) fn retains_pvc(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
-    cluster.spec.storage.retains() && has_data(member, cluster)
+pub(crate) fn retains_pvc(member: &EtcdMember, cluster: &EtcdCluster, default: WhenDeleted) -> bool {
+    cluster.spec.storage.retains(default) && has_data(member, cluster)
 }
 
 /// The owners of a member's PVC.
-pub(crate) fn of_pvc(live: &ObjectMeta, member: &EtcdMember, cluster: &EtcdCluster) -> Vec<OwnerReference> {
+pub(crate) fn of_pvc(
+    live: &ObjectMeta,
+    member: &EtcdMember,
+    cluster: &EtcdCluster,
+    default: WhenDeleted,
+) -> Vec<OwnerReference> {
     // A status that has lost its cluster ID takes no owner away.
     let is_owner = references(live).iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref());
     let second = (is_owner || has_data(member, cluster)).then_some(cluster);
-    if retains_pvc(member, cluster) { Vec::new() } else { of_member_object(live, member, second) }
+    if retains_pvc(member, cluster, default) { Vec::new() } else { of_member_object(live, member, second) }
 }
 
 fn of_member_object(

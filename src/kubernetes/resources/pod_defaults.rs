@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use etcd_operator_api::WhenDeleted;
 use etcd_operator_core::spec::RefusedField;
 use k8s_openapi::{
     api::core::v1::{PodSecurityContext, ResourceRequirements, SeccompProfile},
@@ -31,7 +32,7 @@ pub(crate) fn security_context(wanted: Option<&PodSecurityContext>) -> PodSecuri
     });
     context
 }
-/// The operator's flags that affect Pods and their certificates.
+/// The operator's flags that affect Pods, their volumes and their certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodSettings {
     /// The image without its tag; the tag is `v<version>`.
@@ -46,6 +47,8 @@ pub struct PodSettings {
     pub resolver_domain: Option<String>,
     /// The lifetime of self-signed certificates.
     pub certificate_lifetime: Duration,
+    /// For a spec without `storage.whenDeleted`.
+    pub when_deleted: WhenDeleted,
 }
 
 impl PodSettings {
@@ -80,6 +83,7 @@ impl Default for PodSettings {
             cluster_domain: "cluster.local".to_owned(),
             resolver_domain: None,
             certificate_lifetime: Duration::from_secs(90 * 24 * 3600),
+            when_deleted: WhenDeleted::Retain,
         }
     }
 }

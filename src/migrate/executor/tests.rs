@@ -488,7 +488,7 @@ mod slow {
         members_are_safe(&uninterrupted, "at the end");
         let wanted = state(&uninterrupted);
         let written =
-            serde_yaml_ng::to_string(&json!({"apiVersion": "v1", "kind": "List", "items": wanted})).unwrap();
+            serde_saphyr::to_string(&json!({"apiVersion": "v1", "kind": "List", "items": wanted})).unwrap();
         let written = format!(
             "# Generated from src/migrate/fixtures by the tests of src/migrate. Set UPDATE_DOCS=1 to renew it.\n{written}"
         );

@@ -48,7 +48,7 @@ fn a_healthy_cluster_is_migrated_in_an_order_that_takes_nothing_from_its_members
             "give each volume to its EtcdMember",
             "give each Pod to its EtcdMember",
             "delete StatefulSet db and keep its Pods",
-            "keep the volumes if the EtcdCluster is deleted",
+            "leave storage.whenDeleted to the operator's default",
             "move the cluster IP of Service db to Service db-client, and make db headless",
             "resume reconciliation of EtcdCluster db",
             "delete the EtcdCluster db of the old API",

@@ -8,7 +8,7 @@ use rcgen::{
 };
 use rustls::{
     ClientConnection, Connection, ServerConfig, ServerConnection, SupportedProtocolVersion,
-    crypto::ring::{default_provider, sign::any_supported_type},
+    crypto::ring::sign::any_supported_type,
     pki_types::PrivateKeyDer,
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
@@ -96,7 +96,7 @@ fn handshake(version: &'static SupportedProtocolVersion, has_key: bool, host: &s
     let certificate = CertificateParams::new(["a.test".to_owned()]).unwrap().self_signed(&own).unwrap();
     let key = PrivateKeyDer::try_from(if has_key { own } else { other }.serialize_der()).unwrap();
     let identity = CertifiedKey::new(vec![certificate.der().clone()], any_supported_type(&key).unwrap());
-    let server = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let server = ServerConfig::builder_with_provider(etcd_operator_pki::PROVIDER.clone())
         .with_protocol_versions(&[version])
         .unwrap()
         .with_no_client_auth()

@@ -51,8 +51,6 @@ async fn main() -> ExitCode {
     if let Some(recording) = &arguments.draw {
         return draw(recording);
     }
-    // Before anything may use TLS; that another provider is installed already cannot be.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let mut recording = String::new();
     let settled = follow(&arguments, &mut recording).await;
     if let Some(file) = &arguments.record

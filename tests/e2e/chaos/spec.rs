@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 /// What etcd goes through, one minor after the other: the versions that the testbed has.
-pub(crate) const LADDER: [&str; 3] = ["3.5.35", "3.6.16", "3.7.3"];
+pub(crate) const LADDER: [&str; 3] = ["3.5.37", "3.6.18", "3.7.5"];
 
 /// Where the three clusters begin. Each goes up once.
 const FIRST_RUNGS: [usize; 3] = [1, 0, 0];

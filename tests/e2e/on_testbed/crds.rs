@@ -21,7 +21,6 @@ use crate::support::apply_crds;
 /// A client of the testbed, which has our CRDs.
 async fn kubernetes() -> Client {
     // The first test to get here sets the provider; the others find it set.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let testbed = Testbed::current().await.unwrap();
     apply_crds(&testbed).await;
     testbed.client()

@@ -216,11 +216,11 @@ mod slow {
 
     #[tokio::test]
     async fn a_damaged_log_is_known_by_the_words_of_3_5() {
-        one_damaged("3.5.35").await;
+        one_damaged("3.5.37").await;
     }
 
     #[tokio::test]
     async fn a_damaged_log_is_known_by_the_words_of_3_7() {
-        one_damaged("3.7.3").await;
+        one_damaged("3.7.5").await;
     }
 }

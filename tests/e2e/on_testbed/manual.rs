@@ -147,7 +147,7 @@ async fn maintain(part: &str, version: &str) {
 
 #[tokio::test]
 async fn maintenance_of_the_spec() {
-    maintain(split(MAINTENANCE, "Growing volumes").0, "3.5.35").await;
+    maintain(split(MAINTENANCE, "Growing volumes").0, "3.5.37").await;
 }
 
 #[tokio::test]

@@ -47,7 +47,7 @@ async fn cut_off_from<const N: usize>(clusters: [&str; N], silence: Duration) {
         wait_condition(&scene, name, [conditions::AVAILABLE, "Unknown", "OperatorCutOff", ""]).await;
     }
     let edit =
-        json!({"spec": {"version": "3.7.3", "resources": {"requests": {"cpu": "70m", "memory": "96Mi"}}}});
+        json!({"spec": {"version": "3.7.5", "resources": {"requests": {"cpu": "70m", "memory": "96Mi"}}}});
     for name in clusters {
         scene.edit(name, edit.clone()).await;
     }
@@ -60,7 +60,7 @@ async fn cut_off_from<const N: usize>(clusters: [&str; N], silence: Duration) {
     cut.heal().unwrap();
     for (name, writer, roll) in watched {
         let cluster = converged(&scene, name, 3, LIMIT).await;
-        assert_eq!(cluster.spec.version, "3.7.3");
+        assert_eq!(cluster.spec.version, "3.7.5");
         // The operator may reach two members before the third. That one then comes first, and gets the version later.
         roll.check_one_by_one();
         assert!(roll.made() <= 4, "{} Pods were created", roll.made());

@@ -229,7 +229,7 @@ mod slow {
         assert!(fails(&scene, "restore db --in-place").await.contains("--identity-secret"));
         let restore = format!("restore db --in-place --at {time} --identity-secret");
         let manifest: EtcdCluster =
-            serde_yaml_ng::from_str(&run(&scene, &format!("{restore} age --dry-run")).await).unwrap();
+            serde_saphyr::from_str(&run(&scene, &format!("{restore} age --dry-run")).await).unwrap();
         assert_eq!(json!(manifest.spec.restore_in_place)["source"]["target"]["time"], json!(time));
         let failure = fails(&scene, &format!("{restore} absent --yes --timeout 29s")).await;
         assert!(failure.contains("--timeout") && failure.contains("The request is withdrawn"), "{failure}");

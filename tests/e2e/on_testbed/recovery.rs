@@ -230,7 +230,7 @@ mod smoke {
 
     #[tokio::test]
     async fn a_cluster_of_3_6_comes_back_from_the_member_that_is_named_and_grows_again() {
-        comes_back("3.6.16").await;
+        comes_back("3.6.18").await;
     }
 }
 
@@ -239,12 +239,12 @@ mod slow {
 
     #[tokio::test]
     async fn a_cluster_of_3_5_comes_back_from_the_member_that_is_named_and_grows_again() {
-        comes_back("3.5.35").await;
+        comes_back("3.5.37").await;
     }
 
     #[tokio::test]
     async fn a_cluster_of_3_7_comes_back_from_the_member_that_is_named_and_grows_again() {
-        comes_back("3.7.3").await;
+        comes_back("3.7.5").await;
     }
 
     #[tokio::test]

@@ -254,7 +254,56 @@ mod smoke {
 }
 
 mod slow {
+    use k8s_openapi::api::core::v1::Service;
+
     use super::*;
+
+    /// Gives an object what v0.6.0 adds for tolerations, the annotation, and a restore from a store with a private CA.
+    fn as_of_v0_6(object: &mut Value) {
+        let tolerations = json!([{"key": "dedicated", "operator": "Exists", "effect": "NoSchedule"}]);
+        let restore = json!({"source": {"s3": {"endpoint": "https://s3.invalid", "bucket": "b", "key": "a.db",
+            "credentialsSecretRef": {"name": "gone"}, "caSecretRef": {"name": "gone", "key": "ca.crt"}}}});
+        let kind = object["kind"].as_str().unwrap().to_owned();
+        if ["EtcdCluster", "EtcdMember", "Pod"].contains(&kind.as_str()) {
+            object["spec"]["tolerations"] = tolerations.clone();
+        }
+        match kind.as_str() {
+            "EtcdCluster" => {
+                object["metadata"]["annotations"][labels::TRAFFIC_DISTRIBUTION] = json!("PreferClose");
+                object["spec"]["bootstrap"] = json!({ "restore": restore });
+                object["status"]["observed"]["tolerations"] = tolerations;
+            }
+            "EtcdMember" if object["spec"]["bootstrap"] == true => object["spec"]["restore"] = restore,
+            "Service" if object["metadata"]["name"] == "running-client" => {
+                object["spec"]["trafficDistribution"] = json!("PreferClose");
+            }
+            _ => {}
+        }
+    }
+
+    #[tokio::test]
+    async fn a_restored_cluster_of_v0_6_0_goes_on_without_a_restart_and_follows_the_annotation() {
+        let (mut scene, mut all) = (Scene::without_operator("go6").await, go_operator::running());
+        all.iter_mut().for_each(as_of_v0_6);
+        play(&scene, &all).await;
+        let (before, had) = (pods(&scene).await, objects(&scene).await);
+        scene.start(&[]).await;
+        settled(&scene, "running", 3).await;
+        tokio::time::sleep(QUIET).await;
+        let changed = changes(&scene, &had).await;
+        assert!(changed.is_subset(&promised()), "{changed:?}");
+
+        for wanted in [Some("PreferSameZone"), None] {
+            scene
+                .edit("running", json!({"metadata": {"annotations": {labels::TRAFFIC_DISTRIBUTION: wanted}}}))
+                .await;
+            let follows =
+                |service: &Service| service.spec.as_ref().unwrap().traffic_distribution.as_deref() == wanted;
+            scene.wait_within("running-client", "it follows the annotation", LIMIT, follows).await;
+        }
+        assert_eq!(pods(&scene).await, before, "a Pod was restarted, ended or made");
+        scene.finish().await;
+    }
 
     #[tokio::test]
     async fn clusters_of_the_go_operator_are_not_restarted_in_five_minutes() {

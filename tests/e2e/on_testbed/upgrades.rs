@@ -55,12 +55,12 @@ async fn refused(scene: &Scene, version: &str, message: &str) {
 #[tokio::test]
 async fn a_cluster_goes_from_3_5_to_3_7_by_3_6_and_neither_skips_a_minor_nor_goes_back() {
     let scene = Scene::new("up").await;
-    scene.create(&spec::to_upgrade("db", 3, "3.5.35")).await;
+    scene.create(&spec::to_upgrade("db", 3, "3.5.37")).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
     let members = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
-    refused(&scene, "3.7.3", "Set version to a 3.6 release first").await;
-    for version in ["3.6.16", "3.7.3"] {
+    refused(&scene, "3.7.5", "Set version to a 3.6 release first").await;
+    for version in ["3.6.18", "3.7.5"] {
         written(&writer, 20).await;
         let roll = Rollout::watch(&scene).await;
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
@@ -73,8 +73,8 @@ async fn a_cluster_goes_from_3_5_to_3_7_by_3_6_and_neither_skips_a_minor_nor_goe
         assert_eq!(identities(&scene).await, members);
         assert!(running(&scene).await.values().all(|v| v.as_deref() == Some(version)));
     }
-    refused(&scene, "3.6.16", "cannot be downgraded").await;
-    set_version(&scene, "3.7.3").await;
+    refused(&scene, "3.6.18", "cannot be downgraded").await;
+    set_version(&scene, "3.7.5").await;
     converged(&scene, "db", 3, LIMIT).await;
     let gap = writer.finish(&scene).await;
     println!("the longest time without a write was {gap:?}");
@@ -91,7 +91,7 @@ async fn a_confirmed_downgrade_outlives_its_operator_and_the_replacement_of_a_me
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
     let writer = Writer::start(&scene, "db").await;
     written(&writer, 20).await;
-    set_version(&scene, "3.5.35").await;
+    set_version(&scene, "3.5.37").await;
     wait_condition(
         &scene,
         "db",
@@ -108,7 +108,7 @@ async fn a_confirmed_downgrade_outlives_its_operator_and_the_replacement_of_a_me
     scene.operator().restart_with(&[failpoint_chain::IDENTITY]).await.unwrap();
     eventually("three members run 3.5", LIMIT, async || {
         let now = running(&scene).await;
-        let done = now.len() == 3 && now.values().all(|version| version.as_deref() == Some("3.5.35"));
+        let done = now.len() == 3 && now.values().all(|version| version.as_deref() == Some("3.5.37"));
         if done && !now.contains_key(&replaced) { Ok(()) } else { Err(format!("{now:?}")) }
     })
     .await
@@ -132,7 +132,7 @@ mod smoke {
         let before = running(&scene).await;
 
         let place = json!({"destination": {"pvc": {"claimName": "snapshots"}}});
-        let spec = json!({"version": "3.7.3", "replicas": 3, "updateStrategy": {"snapshotBefore": place}});
+        let spec = json!({"version": "3.7.5", "replicas": 3, "updateStrategy": {"snapshotBefore": place}});
         scene.edit("db", json!({ "spec": spec })).await;
         // The volume is missing.
         wait_condition(&scene, "db", [conditions::PROGRESSING, "False", "UpgradeHeldBack", "snapshotBefore"])
@@ -150,7 +150,7 @@ mod smoke {
         let volume = serde_json::from_value(volume).unwrap();
         scene.api::<PersistentVolumeClaim>().create(&PostParams::default(), &volume).await.unwrap();
         converged(&scene, "db", 3, LIMIT).await;
-        assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.3")));
+        assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.5")));
         let mut all = scene.already_all("one snapshot", |all: &[EtcdSnapshot]| all.len() == 1).await;
         let status = all.remove(0).status.unwrap();
         assert_eq!(status.phase, Some(SnapshotPhase::Complete));
@@ -181,11 +181,11 @@ mod slow {
         // The first restart waits for `minReadySeconds` of the other members.
         let place = json!({"destination": snapshots::location(&store, "before")});
         let strategy = json!({"snapshotBefore": place, "minReadySeconds": 1800});
-        let spec = json!({"version": "3.7.3", "progressDeadlineSeconds": 60, "updateStrategy": strategy});
+        let spec = json!({"version": "3.7.5", "progressDeadlineSeconds": 60, "updateStrategy": strategy});
         scene.edit("db", json!({ "spec": spec })).await;
         let is_old = |db: &EtcdCluster| {
             let status = json!(db.status);
-            status["observed"]["version"] == "3.7.3" && status["upgradeWaitsSince"].is_null()
+            status["observed"]["version"] == "3.7.5" && status["upgradeWaitsSince"].is_null()
         };
         scene.wait_within("db", "the snapshot is no longer recent", LIMIT, is_old).await;
         tokio::time::sleep(Duration::from_secs(40)).await;
@@ -201,7 +201,7 @@ mod slow {
             )
             .await;
         converged(&scene, "db", 3, LIMIT).await;
-        assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.3")));
+        assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.5")));
         let is_of_old_version =
             |snapshot: &EtcdSnapshot| json!(snapshot.status)["artifact"]["etcdVersion"] == VERSION;
         let are_two = |all: &[EtcdSnapshot]| all.len() == 2 && all.iter().all(is_of_old_version);
@@ -219,10 +219,10 @@ mod slow {
         let writer = Writer::start(&scene, "db").await;
         let roll = Rollout::watch(&scene).await;
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-        set_version(&scene, "3.7.3").await;
+        set_version(&scene, "3.7.5").await;
         eventually("one is on 3.7", LIMIT, async || {
             let now = running(&scene).await;
-            if now.values().any(|v| v.as_deref() == Some("3.7.3")) { Ok(()) } else { Err(format!("{now:?}")) }
+            if now.values().any(|v| v.as_deref() == Some("3.7.5")) { Ok(()) } else { Err(format!("{now:?}")) }
         })
         .await
         .unwrap();

@@ -179,7 +179,7 @@ async fn a_kubeconfig_works_as_editors_and_windows_save_it() {
     let world = World::new().await;
     let plain = world.fill(&kubeconfig(LOCAL, "token: t"));
     let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
-    let json: serde_json::Value = serde_yaml_ng::from_str(&plain).unwrap();
+    let json: serde_json::Value = serde_saphyr::from_str(&plain).unwrap();
     let many = String::from_iter((0..12_000).map(|n| format!("{{name: c{n}, context: {{cluster: k, user: u, namespace: ns, a: b, c: d, e: f, g: h, i: j, k: l}}}}, ")));
     for config in [
         plain.replace("contexts: [", &format!("contexts: [{many}")).into_bytes(),
@@ -406,13 +406,13 @@ async fn refreshed_tokens_are_saved_where_the_user_is_defined_and_kubectl_goes_o
     symlink(world.path("real"), world.path("link")).unwrap();
     let list = "KUBECONFIG=$HOME/first:$HOME/link";
     let read = |name: &str| fs::read_to_string(world.path(name)).unwrap();
-    let mut expected: serde_json::Value = serde_yaml_ng::from_str(&read("real")).unwrap();
+    let mut expected: serde_json::Value = serde_saphyr::from_str(&read("real")).unwrap();
     let token = id_token("new", 4_000_000_000);
     expected["users"][0]["user"]["auth-provider"]["config"]["id-token"] = json!(token);
     expected["users"][0]["user"]["auth-provider"]["config"]["refresh-token"] = json!("r1");
 
     world.command(program(PLUGIN), list).arg("status").output().await.unwrap();
-    assert_eq!(serde_yaml_ng::from_str::<serde_json::Value>(&read("real")).unwrap(), expected);
+    assert_eq!(serde_saphyr::from_str::<serde_json::Value>(&read("real")).unwrap(), expected);
     assert_eq!(read("first"), "current-context: c\n");
     assert_eq!(fs::metadata(world.path("real")).unwrap().permissions().mode() & 0o777, 0o640);
     assert!(world.path("link").is_symlink() && !world.path("link.lock").exists());

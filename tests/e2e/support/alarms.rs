@@ -47,7 +47,7 @@ pub struct Declarations {
 impl Declarations {
     /// Reads the file.
     pub fn read() -> Self {
-        serde_yaml_ng::from_str(&std::fs::read_to_string(format!("{ROOT}/tests/e2e/alarms.yaml")).unwrap())
+        serde_saphyr::from_str(&std::fs::read_to_string(format!("{ROOT}/tests/e2e/alarms.yaml")).unwrap())
             .unwrap()
     }
 

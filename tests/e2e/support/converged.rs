@@ -200,7 +200,7 @@ pub async fn check(scene: &Scene, name: &str, n: usize) -> Result<EtcdCluster, S
         let is_it = |name: &str, object: &kube::api::ObjectMeta| object.name.as_deref() == Some(name);
         let pod = pods.iter().find(|p| is_it(&member.name_any(), &p.metadata)).ok_or("no Pod")?;
         let pvc = pvcs.iter().find(|p| is_it(&names::pvc(&member.name_any()), &p.metadata));
-        check_pod(pod, pvc, member, &cluster)?;
+        check_pod(scene, pod, pvc, member, &cluster)?;
     }
     check_services(scene, name, &uid).await?;
     check_budget(scene, name, n, &uid).await?;
@@ -247,6 +247,7 @@ fn check_member(member: &EtcdMember, cluster: &EtcdCluster) -> Result<(), String
 }
 
 fn check_pod(
+    scene: &Scene,
     pod: &Pod,
     pvc: Option<&PersistentVolumeClaim>,
     member: &EtcdMember,
@@ -264,7 +265,7 @@ fn check_pod(
         &both[..if pvc.is_some() { 1 } else { 2 }],
     )?;
     if let Some(pvc) = pvc {
-        let wanted = if cluster.spec.storage.retains() { &[] } else { both.as_slice() };
+        let wanted = if cluster.spec.storage.retains(scene.when_deleted) { &[] } else { both.as_slice() };
         expect(&format!("owners of the PVC of {name}"), &*owner(&pvc.metadata), wanted)?;
         let recorded = VolumeRecord::of(&pvc.metadata).map(|record| record.cluster_id);
         expect(

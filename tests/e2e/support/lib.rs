@@ -45,7 +45,7 @@ pub mod writer;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, crds};
+use etcd_operator_api::{EtcdCluster, EtcdMember, WhenDeleted, crds};
 use etcd_operator_test_support::{ROOT, program};
 use etcd_operator_testbed::{Mark, Namespace, OperatorProcess, Requests, Testbed, object};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
@@ -60,7 +60,7 @@ use history::History;
 use pod_logs::PodLogs;
 
 /// The version that the tests run unless they are about another.
-pub const VERSION: &str = "3.6.16";
+pub const VERSION: &str = "3.6.18";
 
 /// For whatever an idle machine does within seconds or a minute. Many tests at once take several times that; a limit
 /// is there for what never happens.
@@ -85,6 +85,8 @@ pub struct Scene {
     operator_logs: OperatorLogs,
     /// Whether the API server is to refuse something that the operator asks for, by the test's own doing.
     refusals: bool,
+    /// The operator's default, as the test has set it.
+    pub when_deleted: WhenDeleted,
 }
 
 impl Scene {
@@ -97,8 +99,6 @@ impl Scene {
 
     /// A fresh namespace that nobody watches.
     pub async fn without_operator(prefix: &str) -> Self {
-        // The first test to get here sets the provider; the others find it set.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let testbed = Testbed::current().await.unwrap();
         let mark = testbed.audit_log().mark().unwrap();
         apply_crds(&testbed).await;
@@ -111,7 +111,18 @@ impl Scene {
         };
         let (operator, lease_namespace, refusals) = (None, None, false);
         let alarms = alarms::Alarms::start(&testbed, namespace.name());
-        Self { testbed, namespace, operator, logs, alarms, lease_namespace, mark, operator_logs, refusals }
+        Self {
+            testbed,
+            namespace,
+            operator,
+            logs,
+            alarms,
+            lease_namespace,
+            mark,
+            operator_logs,
+            refusals,
+            when_deleted: WhenDeleted::Retain,
+        }
     }
 
     /// Loads `etcd-operator:dev` on every node: the test image, or the archive in `ETCD_OPERATOR_IMAGE_ARCHIVE`.

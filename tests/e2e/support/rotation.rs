@@ -20,7 +20,11 @@ fn handshake(address: SocketAddr, host: String, trusts: &str) -> Result<Vec<u8>,
     for authority in CertificateDer::pem_slice_iter(trusts.as_bytes()) {
         roots.add(authority?)?;
     }
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = ClientConfig::builder_with_provider(etcd_operator_pki::PROVIDER.clone())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let mut connection = ClientConnection::new(Arc::new(config), ServerName::try_from(host)?)?;
     let mut socket = TcpStream::connect_timeout(&address, Duration::from_secs(1))?;
     socket.set_read_timeout(Some(Duration::from_secs(2)))?;

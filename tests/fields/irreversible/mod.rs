@@ -33,8 +33,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 /// How long after its request a step may discard writes: the deadline, or ten minutes without an operator, and the step itself.
 const PROMPT: Duration = Duration::from_secs(900);
 const LONG: Duration = PROMPT.saturating_add(MINUTE);
-const VERSION: &str = "3.6.16";
-const NEXT_MINOR: &str = "3.7.3";
+const VERSION: &str = "3.6.18";
+const NEXT_MINOR: &str = "3.7.5";
 const USER: &str = "app";
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::pki::{self, Pki, Place};
 
 /// The etcd that the clusters run.
-const VERSION: &str = "3.6.16";
+const VERSION: &str = "3.6.18";
 /// Members of each cluster.
 pub(crate) const SIZE: usize = 3;
 /// What its user asks for at once.

@@ -77,7 +77,6 @@ enum Step {
 
 fn main() -> ExitCode {
     // The first to come sets the provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     // The testbed's control plane has this priority. With less, the operator and the members starve while it is busy. Threads and
     // children inherit it, so it comes before the runtime.
     let renice =

@@ -66,7 +66,7 @@ impl Pki {
     #[cfg(test)]
     pub(crate) fn quick() -> Self {
         let key = |pair: KeyPair| Key { pem: pair.serialize_pem(), pair };
-        Self::of(move |_| Ok(key(KeyPair::generate().unwrap())))
+        Self::of(move |_| Ok(key(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())))
     }
 
     /// Issues the Secrets of a cluster: server, operator client, peer. Blocks for five signatures.
@@ -152,8 +152,10 @@ impl Pki {
 fn server_config(ca: &Ca, certificate: &Certificate, key: &Key) -> Result<ServerConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(ca.der().clone()).context("trusting a CA")?;
+    #[expect(deprecated, reason = "the build has one crypto provider, so rustls cannot take a wrong one")]
     let verifier = WebPkiClientVerifier::builder(roots.into()).build().context("trusting a CA")?;
     let key = PrivatePkcs8KeyDer::from(key.pair.serialize_der()).into();
+    #[expect(deprecated, reason = "the build has one crypto provider, so rustls cannot take a wrong one")]
     let builder = ServerConfig::builder().with_client_cert_verifier(verifier);
     let mut config =
         builder.with_single_cert(vec![certificate.der().clone()], key).context("loading a key")?;

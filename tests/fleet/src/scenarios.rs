@@ -35,7 +35,7 @@ const MORE_CPU: &str = "110m";
 /// The shipped FlowSchema, for the testbed's user. Without it, renewals of the Lease queue behind the cold start.
 fn lease_first() -> Result<String> {
     let shipped = include_str!("../../../deploy/policies/priority.yaml");
-    let mut schema: Value = serde_yaml_ng::from_str(shipped).context("reading priority.yaml")?;
+    let mut schema: Value = serde_saphyr::from_str(shipped).context("reading priority.yaml")?;
     let rule = &mut schema["spec"]["rules"][0];
     rule["subjects"] = json!([{"kind": "User", "user": {"name": "operator-under-test"}}]);
     rule["resourceRules"][0]["namespaces"] = json!(["default"]);

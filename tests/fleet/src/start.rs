@@ -36,7 +36,7 @@ fn of_container(pod: &Pod, container: &Container, ip: &str) -> Option<Start> {
     let image = container.image.as_deref().unwrap_or_default();
     Some(Start {
         name: flag("name").unwrap_or_else(|| "default".to_owned()),
-        version: image.rsplit_once(":v").map_or("3.6.16", |(_, version)| version).to_owned(),
+        version: image.rsplit_once(":v").map_or("3.6.18", |(_, version)| version).to_owned(),
         token: flag("initial-cluster-token").unwrap_or_else(|| "etcd-cluster".to_owned()),
         peer_url: first(flag("initial-advertise-peer-urls")),
         client_url: first(flag("advertise-client-urls")),
@@ -91,7 +91,7 @@ mod tests {
             "metadata": {"name": "db-x", "namespace": "ns", "annotations": {
                 "e/list": "db-a=http://db-a.db.ns.svc:2380,db-x=http://db-x.db.ns.svc:2380", "e/state": "existing"}},
             "spec": {"containers": [{
-                "name": "etcd", "image": "quay.io/coreos/etcd:v3.6.16", "command": ["etcd"],
+                "name": "etcd", "image": "quay.io/coreos/etcd:v3.6.18", "command": ["etcd"],
                 "args": ["--name=db-x", "--initial-cluster=$(LIST)", "--initial-cluster-token=t",
                     "--initial-cluster-state=$(STATE)", "--listen-peer-urls=http://0.0.0.0:2380",
                     "--initial-advertise-peer-urls=http://db-x.db.ns.svc:2380",
@@ -104,7 +104,7 @@ mod tests {
         .unwrap();
         let wanted = Start {
             name: "db-x".into(),
-            version: "3.6.16".into(),
+            version: "3.6.18".into(),
             token: "t".into(),
             peer_url: "http://db-x.db.ns.svc:2380".into(),
             client_url: "http://db-x.db.ns.svc:2379".into(),

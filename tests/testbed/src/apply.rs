@@ -6,7 +6,6 @@ use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
 use kube::{Api, Client, ResourceExt};
-use serde::Deserialize;
 
 use crate::error::{Context, Result};
 use crate::eventually::eventually;
@@ -15,8 +14,7 @@ use crate::eventually::eventually;
 const SERVED_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) async fn apply(client: &Client, yaml: &str) -> Result<()> {
-    for document in serde_yaml_ng::Deserializer::from_str(yaml) {
-        let value = serde_json::Value::deserialize(document).context("reading YAML")?;
+    for value in serde_saphyr::from_multiple::<serde_json::Value>(yaml).context("reading YAML")? {
         if value.is_null() {
             continue;
         }

@@ -290,7 +290,7 @@ mod tests {
         assert_eq!(full_name("etcd-operator:dev"), "docker.io/library/etcd-operator:dev");
         assert_eq!(full_name("someone/etcd-operator:dev"), "docker.io/someone/etcd-operator:dev");
         assert_eq!(full_name("localhost:5000/x:1"), "localhost:5000/x:1");
-        assert_eq!(full_name("quay.io/coreos/etcd:v3.6.16"), "quay.io/coreos/etcd:v3.6.16");
+        assert_eq!(full_name("quay.io/coreos/etcd:v3.6.18"), "quay.io/coreos/etcd:v3.6.18");
     }
 
     #[test]

@@ -250,7 +250,7 @@ async fn dump(client: &Client, namespace: &str, folder: &Path) -> Result<()> {
                     }
                 }
             }
-            let text = serde_yaml_ng::to_string(&list.items).context("writing YAML")?;
+            let text = serde_saphyr::to_string(&list.items).context("writing YAML")?;
             store(folder, &format!("{}.yaml", resource.plural), &text)?;
         }
     }

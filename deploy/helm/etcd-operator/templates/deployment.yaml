@@ -31,6 +31,9 @@
 {{- if ne $rollouts 20 }}
 {{- $env = append $env (dict "name" "ETCD_OPERATOR_MAX_CONCURRENT_ROLLOUTS" "value" (toString $rollouts)) }}
 {{- end }}
+{{- if eq (toString .Values.manager.defaultWhenDeleted) "Delete" }}
+{{- $env = append $env (dict "name" "ETCD_OPERATOR_DEFAULT_WHEN_DELETED" "value" "Delete") }}
+{{- end }}
 {{- $containers := list $operator }}
 {{- with .Values.kubeRbacProxy }}
 {{- if $proxy }}

@@ -17,6 +17,46 @@ spec:
       port: {{ .Values.metricsService.port | default (ternary 8443 8080 $proxy) }}
       targetPort: {{ $port }}
 {{- if .Values.metrics.serviceMonitor.enabled }}
+{{- $secure := or $proxy (include "etcd-operator.metricsSecure" .) }}
+{{- $reader := printf "%s-metrics-reader" $name }}
+{{- if $secure }}
+---
+# Some collectors refuse a ServiceMonitor that reads their own token from a file. This account may only get /metrics.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $reader }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "etcd-operator.labels" . | nindent 4 }}
+automountServiceAccountToken: false
+---
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/service-account-token
+metadata:
+  name: {{ $reader }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "etcd-operator.labels" . | nindent 4 }}
+  annotations:
+    kubernetes.io/service-account.name: {{ $reader }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $reader }}-token
+  labels:
+    {{- include "etcd-operator.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $reader }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ $reader }}
+    namespace: {{ .Release.Namespace }}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -38,9 +78,12 @@ spec:
     - port: {{ $port }}
       # The label namespace is that of the etcd cluster, not of the operator.
       honorLabels: true
-      {{- if or $proxy (include "etcd-operator.metricsSecure" .) }}
+      {{- if $secure }}
       scheme: https
-      bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
+      authorization:
+        credentials:
+          name: {{ $reader }}
+          key: token
       tlsConfig:
         insecureSkipVerify: true
       {{- end }}

@@ -92,7 +92,7 @@ subjects:
 {{- end }}
 {{- if or $secure (include "etcd-operator.proxy" .) }}
 ---
-# The chart does not bind this role. Bind it to the ServiceAccount of your Prometheus, unless that may get /metrics already.
+# Without the ServiceMonitor, bind this role to the ServiceAccount of your Prometheus, unless that may get /metrics already.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -5,6 +5,16 @@
   spec: {clusterRef: {name: db}, destination: {s3: {endpoint: "https://s3.example.com", bucket: b, key: prefix, credentialsSecretRef: {name: c}, region: eu-1, forcePathStyle: true}}}
 - case: into S3 by workload identity
   spec: {clusterRef: {name: db}, destination: {s3: {endpoint: "https://s3.example.com", bucket: b, credentialsSecretRef: {}}}}
+- case: into S3 with a CA
+  spec: {clusterRef: {name: db}, destination: {s3: {endpoint: e, bucket: b, credentialsSecretRef: {name: c}, caSecretRef: {name: a, key: k, optional: false}, insecureSkipTLSVerify: false}}}
+- case: into S3 that is not verified
+  spec: {clusterRef: {name: db}, destination: {s3: {endpoint: e, bucket: b, credentialsSecretRef: {name: c}, insecureSkipTLSVerify: true}}}
+- case: into S3 with a CA that is not verified
+  spec: {clusterRef: {name: db}, destination: {s3: {endpoint: e, bucket: b, credentialsSecretRef: {name: c}, caSecretRef: {name: a, key: k}, insecureSkipTLSVerify: true}}}
+  refused: not both
+- case: into S3 with an optional CA
+  spec: {clusterRef: {name: db}, destination: {s3: {endpoint: e, bucket: b, credentialsSecretRef: {name: c}, caSecretRef: {name: a, key: k, optional: true}}}}
+  refused: cannot be optional
 - case: into a volume
   spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}}}
 - case: into a directory of a volume

@@ -37,12 +37,12 @@ spec:
   restoreInPlace:
     clusterID: 00000000000000aa
     source:
-      s3: {endpoint: "https://s3.example.com", bucket: backups, key: db/2.db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
+      s3: {endpoint: "https://s3.example.com", bucket: backups, key: db/2.db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true, caSecretRef: {name: s3-ca, key: ca.crt}}
       allowMissingHash: true
       allowPlaintext: true
     snapshotBefore:
       destination:
-        s3: {endpoint: "https://s3.example.com", bucket: backups, key: db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
+        s3: {endpoint: "https://s3.example.com", bucket: backups, key: db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true, caSecretRef: {name: s3-ca, key: ca.crt}}
     stopFirst: true
   bootstrap:
     restore:
@@ -54,6 +54,7 @@ spec:
           credentialsSecretRef: {name: s3}
           region: eu-1
           forcePathStyle: true
+          caSecretRef: {name: s3-ca, key: ca.crt}
         allowMissingHash: true
         allowPlaintext: true
   resources:
@@ -127,6 +128,7 @@ spec:
           credentialsSecretRef: {name: s3}
           region: eu-1
           forcePathStyle: true
+          caSecretRef: {name: s3-ca, key: ca.crt}
 status:
   observedGeneration: 1
   readyMembers: 5

@@ -49,6 +49,7 @@ spec:
         credentialsSecretRef: {name: s3}
         region: eu-1
         forcePathStyle: true
+        caSecretRef: {name: s3-ca, key: ca.crt}
       allowMissingHash: true
       allowPlaintext: true
 status:

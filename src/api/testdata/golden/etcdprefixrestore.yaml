@@ -19,6 +19,7 @@ spec:
       credentialsSecretRef: {name: s3}
       region: eu-1
       forcePathStyle: true
+      caSecretRef: {name: s3-ca, key: ca.crt}
 status:
   observedGeneration: 1
   phase: Complete

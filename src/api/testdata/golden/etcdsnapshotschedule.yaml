@@ -15,6 +15,7 @@ spec:
       credentialsSecretRef: {name: s3}
       region: eu-1
       forcePathStyle: true
+      caSecretRef: {name: s3-ca, key: ca.crt}
     compression: Zstd
     encryption: {recipients: [age1abc], secretRef: {name: age}}
   continuous:

@@ -76,7 +76,7 @@ impl World {
             header.marks.pop().into_iter().chain((!away).then_some((now - 1_000, header.after))),
         );
         if gap {
-            let start = time::to_date(at(tick)).format("%Y%m%dT%H%M%S%.3fZ");
+            let start = time::to_date(at(tick)).strftime("%Y%m%dT%H%M%S%.3fZ");
             header.chain = format!("{start}-{}.{}_db", header.cluster_id, header.recovery);
             (header.after, header.number, header.marks, body) = (header.last, 0, vec![], Body::default());
         }

@@ -243,7 +243,7 @@ fn a_version_whose_flag_keeps_learners_is_refused_even_if_it_is_forced() {
         s.members[0].member.blueprint.version = Some(EtcdVersion::new(version.0, version.1, version.2));
         assert_eq!(recorded(&s).is_some(), safe, "{version:?}");
         if !safe {
-            assert!(refusal(&s).contains("3.5.25 and 3.6.6"));
+            assert!(refusal(&s).contains("3.5.25 or 3.6.6"));
         }
     }
     let mut s = asked("m0 force");

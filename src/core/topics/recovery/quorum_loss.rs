@@ -16,6 +16,7 @@ use crate::{
     ids::MemberName,
     login::Login,
     lost::fatal_exit,
+    patches::FORCES_NEW_CLUSTER,
     reason::Reason,
     record::{ClusterRecord, Phase, Recovery, RefusedRequest, Request},
     running::known,
@@ -34,15 +35,9 @@ use crate::{
         resources::storage::volume,
         rollout::plan,
     },
-    version::EtcdVersion,
     view::{NotRaised, PodView, Presence},
     volume::{is_foreign, is_volume_doomed},
 };
-
-/// First 3.5 release whose `--force-new-cluster` drops learners too (etcd 3.5.25).
-pub const SAFE_3_5: EtcdVersion = EtcdVersion::new(3, 5, 25);
-/// First 3.6 release with that fix (etcd 3.6.6). Every 3.7 has it.
-pub const SAFE_3_6: EtcdVersion = EtcdVersion::new(3, 6, 6);
 
 /// Maximum length of a request: a member's name and a few words. It is kept in the status.
 pub const LONGEST_REQUEST: usize = 200;
@@ -459,13 +454,10 @@ fn unfit(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     if is_lost(m) && !is_last_copy {
         return Some(format!("the data of {name} is lost. Name another voter"));
     }
-    let safe = m.member.blueprint.version.is_some_and(|version| match version.minor {
-        ..=5 => version >= SAFE_3_5,
-        _ => version >= SAFE_3_6,
-    });
+    let safe = m.member.blueprint.version.is_some_and(|has| FORCES_NEW_CLUSTER.missing_in(has).is_none());
     (!safe).then(|| {
         format!(
-            "before etcd {SAFE_3_5} and {SAFE_3_6}, --force-new-cluster keeps learners of the lost members. Set version to a later patch. Members that are down get it at once. Then retry with recover-from='<member> again'"
+            "before etcd {FORCES_NEW_CLUSTER}, --force-new-cluster keeps learners of the lost members. Set version to a later patch. Members that are down get it at once. Then retry with recover-from='<member> again'"
         )
     })
 }

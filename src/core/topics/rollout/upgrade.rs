@@ -8,6 +8,7 @@ use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
     ids::MemberName,
+    patches::{RUNS_BESIDE_NEXT_MINOR, SYNCS_MEMBER_STORES},
     reason::Reason,
     running::{all_serve, is_up_to_date, known},
     situation::{ClusterSituation, MemberFacts},
@@ -18,22 +19,10 @@ use crate::{
     view::{PodView, PreUpgradeSnapshot, SnapshotState},
 };
 
-/// The first 3.5 release that keeps the membership the same in its v2 and v3 stores (etcd 3.5.26). 3.6 reads the v3 store,
-/// and would otherwise bring removed members back.
-pub const SAFE_FOR_3_6: EtcdVersion = EtcdVersion::new(3, 5, 26);
-
-/// The oldest release of each minor that may run beside the next minor, by etcd's upgrade guides.
-const MIN_PATCHES: [EtcdVersion; 2] = [EtcdVersion::new(3, 5, 32), EtcdVersion::new(3, 6, 11)];
-
 /// The shortest time for which a stored snapshot is recent. The first update follows a snapshot within a few reconciles.
 const ALWAYS_RECENT: Duration = Duration::from_secs(60);
 
 const WAIT_FOR_SNAPSHOT: ClusterDecision = ClusterDecision::Wait(Wait::Other(Reason::SnapshotBeforeUpgrade));
-
-/// The oldest release that may run beside the next minor, if `version` is older.
-fn min_patch(version: EtcdVersion) -> Option<EtcdVersion> {
-    MIN_PATCHES.into_iter().find(|least| least.minor == version.minor && version < *least)
-}
 
 /// The version that a member last reported, or else the version in its spec.
 fn running(m: &MemberFacts) -> Option<EtcdVersion> {
@@ -145,7 +134,7 @@ enum VersionRefusal<'a> {
     #[error(transparent)]
     DowngradeUnconfirmed(downgrade::Unconfirmed),
     #[error(
-        "member {name} runs etcd {oldest}. Before {SAFE_FOR_3_6}, an upgrade to 3.6 can bring removed members back. Set version to {least} or a newer 3.5 first"
+        "member {name} runs etcd {oldest}. Before {SYNCS_MEMBER_STORES}, an upgrade to 3.6 can bring removed members back. Set version to {least} or a newer 3.5 first"
     )]
     MayReviveMembers { name: &'a MemberName, oldest: EtcdVersion, least: EtcdVersion },
     #[error("member {name} runs etcd {oldest}. etcd supports an upgrade to 3.{} only from {least} or newer. Set version to {least} or a newer 3.{} first", .wanted.minor, .least.minor)]
@@ -206,7 +195,7 @@ fn downgrade_refused(
         return Some(VersionRefusal::DowngradeSkipsMinor { newest, wanted });
     }
     // A downgrade that fails halfway is rolled back by an upgrade.
-    if let Some(least) = min_patch(wanted) {
+    if let Some(least) = RUNS_BESIDE_NEXT_MINOR.missing_in(wanted) {
         return Some(VersionRefusal::DowngradeToOldPatch { newest, wanted, least });
     }
     downgrade::unconfirmed(&s.cluster, newest, wanted).map(VersionRefusal::DowngradeUnconfirmed)
@@ -218,8 +207,8 @@ fn upgrade_refused<'a>(
     has_begun: bool,
 ) -> Option<VersionRefusal<'a>> {
     let &(m, oldest) = all.iter().min_by_key(|(_, version)| *version)?;
-    let (name, least) = (&m.member.name, min_patch(oldest)?);
-    if oldest < SAFE_FOR_3_6 {
+    let (name, least) = (&m.member.name, RUNS_BESIDE_NEXT_MINOR.missing_in(oldest)?);
+    if SYNCS_MEMBER_STORES.missing_in(oldest).is_some() {
         return Some(VersionRefusal::MayReviveMembers { name, oldest, least });
     }
     // An upgrade that began under older rules can be corrected and finished.

@@ -63,6 +63,7 @@ fn location(url: &str, store: &StoreArgs, secret: Option<&str>) -> Result<Snapsh
                 credentials_secret_ref: reference.unwrap_or_default(),
                 region: region.clone(),
                 force_path_style: endpoint.as_ref().is_some_and(|own| !own.contains(".amazonaws.com")),
+                ..Default::default()
             });
         }
         "azure" => {

@@ -6,7 +6,6 @@ use etcd_operator_api::{
     EtcdCluster, EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, Reason, SnapshotArtifact,
     SnapshotLocation, SnapshotPhase, conditions,
 };
-use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::Timestamp};
 use kube::{ResourceExt as _, api::PostParams};
 use serde_json::{Value, json};
@@ -71,7 +70,7 @@ pub(in crate::commands) async fn await_stored(
     let (namespace, stored) = (cluster.namespace().unwrap_or_default(), OnceLock::new());
     let api = kubernetes.api::<EtcdSnapshot>(&namespace);
     let step = async || {
-        let found = request(format!("reading EtcdSnapshot {name}"), by_name::find(&api, name)).await?;
+        let found = request(format!("reading EtcdSnapshot {name}"), api.get_opt(name)).await?;
         let found = found.ok_or_else(|| Failure::refused(format!("EtcdSnapshot {name} was deleted")))?;
         let step = step(&found);
         if matches!(step, Step::Done(_)) {

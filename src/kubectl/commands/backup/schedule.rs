@@ -5,7 +5,7 @@ use etcd_operator_api::{
     Reason, SnapshotRetention, conditions, labels,
 };
 use etcd_operator_backup::check_recipients;
-use etcd_operator_kubernetes::client::{by_name, yaml};
+use etcd_operator_kubernetes::client::yaml;
 use k8s_openapi::api::core::v1::{LocalObjectReference, PersistentVolumeClaim};
 use kube::{ResourceExt as _, api::PostParams, runtime::watcher};
 
@@ -62,7 +62,7 @@ pub(super) async fn run(
     if let Some(claim) = schedule.spec.destination.pvc.as_ref().map(|pvc| &pvc.claim_name) {
         // The command needs no right to read PVCs.
         let claims = kubernetes.api::<PersistentVolumeClaim>(&namespace);
-        if matches!(request(format!("reading PVC {claim}"), by_name::find(&claims, claim)).await, Ok(None)) {
+        if matches!(request(format!("reading PVC {claim}"), claims.get_opt(claim)).await, Ok(None)) {
             return Err(Failure::refused(format!(
                 "there is no PVC {claim} in namespace {namespace}. Nothing was changed"
             )));

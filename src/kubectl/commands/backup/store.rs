@@ -2,9 +2,8 @@
 
 use std::fs;
 
-use etcd_operator_api::SnapshotLocation;
+use etcd_operator_api::{CaSecretRef, SnapshotLocation};
 use etcd_operator_backup::Settings;
-use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::Secret;
 
 use crate::{
@@ -38,7 +37,7 @@ pub(in crate::commands) async fn settings(
                 "{failure}. With credentials of your own, name the folder instead of the cluster"
             ))
         };
-        let secret = request(format!("reading the store's Secret {name}"), by_name::find(&api, name)).await;
+        let secret = request(format!("reading the store's Secret {name}"), api.get_opt(name)).await;
         let secret = secret.map_err(advise)?.ok_or_else(|| {
             Failure::refused(format!(
                 "namespace {namespace} has no Secret {name} with the store's credentials"
@@ -54,6 +53,13 @@ pub(in crate::commands) async fn settings(
     if let Some(file) = store_ca {
         settings.set("S3_CA", "");
         settings.set("STORE_CA", fs::read_to_string(file).map_err(Failure::file(file))?);
+    } else if let Some(CaSecretRef { name, key, .. }) = location.ca() {
+        let api = kubernetes.api::<Secret>(namespace);
+        let secret = request(format!("reading the store's CA in Secret {name}"), api.get(name)).await?;
+        let bundle = secret.data.unwrap_or_default().remove(key).ok_or_else(|| {
+            Failure::refused(format!("Secret {name} has no key {key}, which s3.caSecretRef names"))
+        })?;
+        settings.set("S3_CA_BUNDLE", &*String::from_utf8_lossy(&bundle.0));
     }
     Ok(settings)
 }
@@ -79,8 +85,7 @@ pub(in crate::commands) async fn add_keys(
     settings: &mut Settings,
 ) -> Result<(), Failure> {
     let api = kubernetes.api::<Secret>(namespace);
-    let secret =
-        request(format!("reading the private keys in Secret {name}"), by_name::get(&api, name)).await?;
+    let secret = request(format!("reading the private keys in Secret {name}"), api.get(name)).await?;
     let keys = Vec::from_iter(secret.data.unwrap_or_default().into_values().map(|value| value.0));
     settings.set("AGE_IDENTITIES", name);
     settings.set("AGE_SECRET", name);

@@ -1,7 +1,6 @@
 //! What keeps a new cluster from starting with the backup: volumes of its name, and objects that its spec needs.
 
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, SnapshotLocation, names};
-use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::{
     core::v1::{Secret, ServiceAccount},
     storage::v1::StorageClass,
@@ -25,9 +24,7 @@ pub(super) async fn check_volumes(
     volumes.retain(|volume| volume.state != State::Terminating);
     let clusters = kubernetes.api::<EtcdCluster>(namespace);
     // A name that is taken is refused later, and its cluster may need these volumes.
-    if volumes.is_empty()
-        || request("reading the EtcdCluster", by_name::find(&clusters, name)).await?.is_some()
-    {
+    if volumes.is_empty() || request("reading the EtcdCluster", clusters.get_opt(name)).await?.is_some() {
         return Ok(());
     }
     let claims = Vec::from_iter(volumes.iter().map(|volume| volume.name.as_str())).join(" ");
@@ -61,7 +58,8 @@ fn needed_secrets(spec: &EtcdClusterSpec) -> Vec<(&str, &str)> {
     let store = source.and_then(|it| it.credentials()).map(|(secret, _)| (secret, "the store's credentials"));
     let named =
         named.into_iter().chain(users).filter_map(|(field, secret)| Some((secret?.name.as_str(), field)));
-    store.into_iter().chain(named).collect()
+    let ca = source.and_then(|it| it.ca()).map(|ca| (ca.name.as_str(), "s3.caSecretRef"));
+    store.into_iter().chain(ca).chain(named).collect()
 }
 
 fn source(spec: &EtcdClusterSpec) -> Option<&SnapshotLocation> {
@@ -73,7 +71,7 @@ async fn is_missing<K>(api: Api<PartialObjectMeta<K>>, name: &str) -> bool
 where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug,
 {
-    matches!(request(format!("reading {name}"), by_name::find(&api, name)).await, Ok(None))
+    matches!(request(format!("reading {name}"), api.get_opt(name)).await, Ok(None))
 }
 
 /// The objects that `spec` needs and that do not exist, each with its purpose. None if there are none.

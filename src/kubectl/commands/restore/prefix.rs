@@ -6,7 +6,6 @@ use etcd_operator_api::{
     EtcdCluster, EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys, KeyChanges, SnapshotArtifact,
     SnapshotLocation,
 };
-use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::Timestamp};
 use kube::{
     Api, ResourceExt as _,
@@ -182,8 +181,7 @@ impl Restore<'_> {
     ) -> Result<Option<KeyChanges>, Failure> {
         let (api, counted) = (self.api(), OnceLock::new());
         let step = async || {
-            let found =
-                request(format!("reading EtcdPrefixRestore {name}"), by_name::find(&api, name)).await?;
+            let found = request(format!("reading EtcdPrefixRestore {name}"), api.get_opt(name)).await?;
             let found =
                 found.ok_or_else(|| Failure::refused(format!("EtcdPrefixRestore {name} was deleted")))?;
             let done = |_: &str, artifact: &SnapshotArtifact| {

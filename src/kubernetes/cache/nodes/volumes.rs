@@ -16,7 +16,7 @@ use super::{
     rule,
 };
 use crate::{
-    client::{by_name, keys::ClusterKey, rbac},
+    client::{keys::ClusterKey, rbac},
     util::lock,
 };
 
@@ -106,7 +106,7 @@ async fn read(client: &Client, name: &str) -> Volume {
         return Volume::Unreadable(Instant::now() + RECHECK);
     }
     let volumes = Api::<PersistentVolume>::all(client.clone());
-    let failure = match timeout(timeouts::API_CALL, by_name::get(&volumes, name)).await {
+    let failure = match timeout(timeouts::API_CALL, volumes.get(name)).await {
         Ok(Ok(volume)) => return Volume::of(volume),
         Ok(Err(failure)) => failure.to_string(),
         Err(failure) => failure.to_string(),

@@ -40,8 +40,8 @@ type Route = MaybeHttpsStream<TokioIo<TcpStream>>;
 type Connector<Stream> = BoxCloneSyncService<Uri, Stream, BoxError>;
 pub(super) type Pool = Client<TimeoutConnector<Connector<MaybeHttpsStream<Route>>>, Body>;
 
-/// The cluster's `proxy-url`, else the proxy that the variables name for this server. kube would match NO_PROXY against the
-/// proxy's URL instead of the server's.
+/// The cluster's `proxy-url`, else the proxy that the variables name for this server. kube's rules for NO_PROXY differ from
+/// kubectl's: it refuses an empty entry, `example.com` does not cover subdomains, and the variable overrides `proxy-url`.
 pub(super) fn choose_proxy(config: &Config, use_variables: bool) -> Result<Option<Intercept>, ConfigError> {
     let server = &config.cluster_url;
     let either_case = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase()));
@@ -58,7 +58,7 @@ pub(super) fn choose_proxy(config: &Config, use_variables: bool) -> Result<Optio
     let url = url.trim().replacen('@', "%40", url.matches('@').count().saturating_sub(1));
     let url = if url.contains("://") { url } else { format!("http://{url}") };
     let exempt = no_proxy::for_port(&exempt, port_of(server));
-    let choose = |url: &str| Matcher::builder().all(url).no(&exempt).build().intercept(server);
+    let choose = |url: &str| Matcher::builder().all(url).no(&exempt).build_lossy().intercept(server);
     // Any valid URL tells whether the server is exempt.
     if choose("http://proxy").is_none() {
         return Ok(None);

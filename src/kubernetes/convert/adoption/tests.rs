@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use etcd_operator_api::WhenDeleted::{Delete, Retain};
+
 use super::*;
 use crate::resources::NewMember;
 
@@ -40,7 +42,8 @@ fn member_of(cluster: &EtcdCluster, seed: bool) -> EtcdMember {
 }
 
 fn pvc_of(member: &EtcdMember, cluster: &EtcdCluster) -> ObjectMeta {
-    let meta = volume_record::wanted(&resources::pvc(member).unwrap().metadata, member, cluster, false);
+    let meta =
+        volume_record::wanted(&resources::pvc(member).unwrap().metadata, member, cluster, Retain, false);
     ObjectMeta { uid: Some("pvc".into()), ..meta }
 }
 
@@ -129,7 +132,7 @@ fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
     let specs = [deletes(), json!({})];
     let [deletes, retaining] = specs.clone().map(|spec| formed("c", spec));
     let member = member_of(&deletes, false);
-    let follow = |pvc: &ObjectMeta, cluster| volume_record::wanted(pvc, &member, cluster, false);
+    let follow = |pvc: &ObjectMeta, cluster| volume_record::wanted(pvc, &member, cluster, Retain, false);
     let owned = pvc_of(&member, &deletes);
     assert_eq!((owners_of(&owned), &follow(&owned, &deletes)), (vec!["member", "c"], &owned));
     let retained = follow(&owned, &retaining);
@@ -142,9 +145,12 @@ fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
         let seed = member_of(&unformed, true);
         let empty = pvc_of(&seed, &unformed);
         assert_eq!(owners_of(&empty), ["member"], "it has no data yet");
-        let used = volume_record::wanted(&empty, &seed, &deletes, false);
+        let used = volume_record::wanted(&empty, &seed, &deletes, Retain, false);
         assert_eq!(owners_of(&used), ["member", "c"]);
-        assert_eq!(owners_of(&volume_record::wanted(&used, &seed, &unformed, false)), ["member", "c"]);
+        assert_eq!(
+            owners_of(&volume_record::wanted(&used, &seed, &unformed, Retain, false)),
+            ["member", "c"]
+        );
     }
     assert_eq!(
         ObservedClusterSpec::from(&retaining.spec),
@@ -164,7 +170,7 @@ fn without_a_word_in_the_spec_a_pvc_of_the_go_operator_or_an_earlier_release_los
     let of_go = ObjectMeta { uid: Some("pvc".into()), ..resources::pvc(&member).unwrap().metadata };
     for owned in [of_go, pvc_of(&member, &formed("c", deletes()))] {
         assert!(owners::has_owner(&owned));
-        let kept = volume_record::wanted(&owned, &member, &cluster, false);
+        let kept = volume_record::wanted(&owned, &member, &cluster, Retain, false);
         assert!(owners_of(&kept).is_empty() && owners::is_of_member(&kept, &member));
         let seen = view(&restored(&kept), &self::cluster("new", json!({}))).unwrap();
         assert_eq!((seen.pvc, seen.obstacle, seen.cluster_id.unwrap().0), (Ownership::Orphan, None, 0xc1));
@@ -173,7 +179,7 @@ fn without_a_word_in_the_spec_a_pvc_of_the_go_operator_or_an_earlier_release_los
 
 #[test]
 fn secrets_stay_with_the_volumes_unless_the_spec_says_otherwise() {
-    let stay = |storage| owners::of_secret(&formed("c", json!({ "storage": storage }))).is_empty();
+    let stay = |storage| owners::of_secret(&formed("c", json!({ "storage": storage })), Retain).is_empty();
     assert!(stay(json!({})) && stay(json!({"medium": "Memory", "whenDeleted": "Retain"})));
     assert!(!stay(json!({"whenDeleted": "Delete"})) && !stay(json!({"medium": "Memory"})));
 }
@@ -209,14 +215,19 @@ fn an_existing_pvc_gets_the_record_and_a_fenced_one_its_mark() {
     let cluster = formed("c", json!({}));
     let member = member_of(&cluster, true);
     let released = resources::pvc(&member).unwrap().metadata;
-    let recorded = volume_record::wanted(&released, &member, &cluster, false);
+    let recorded = volume_record::wanted(&released, &member, &cluster, Retain, false);
     assert_eq!(VolumeRecord::of(&recorded).unwrap().cluster_id, "00000000000000c1");
     for (phase, marked) in [("Fencing", true), ("Recovered", true), ("Cancelled", false)] {
         let mut recovering = json!(cluster);
         recovering["status"]["recovery"] = json!({"request": "r", "survivor": "other", "phase": phase,
             "others": ["db-x7k2p"], "begun": "2026-01-01T00:00:00Z"});
-        let wanted =
-            volume_record::wanted(&recorded, &member, &serde_json::from_value(recovering).unwrap(), false);
+        let wanted = volume_record::wanted(
+            &recorded,
+            &member,
+            &serde_json::from_value(recovering).unwrap(),
+            Retain,
+            false,
+        );
         assert_eq!(owners::is_left_behind(&wanted), marked, "{phase}");
     }
 }
@@ -239,8 +250,12 @@ fn a_restored_etcdmember_forgets_the_uids_and_generations_of_its_former_life() {
     let seen = crate::convert::observed::member(&adopted);
     assert_eq!((seen.adopted, seen.seed, seen.pod_generation, seen.recorded.pvc_uid), (true, false, 0, None));
     let found = restored(&pvc).open(&new).1.unwrap().metadata.clone();
-    assert_eq!(volume_record::wanted(&found, &adopted, &new, false), found, "etcd has not answered from it");
-    assert_eq!(owners_of(&volume_record::wanted(&found, &adopted, &new, true)), ["restored", "new"]);
+    assert_eq!(
+        volume_record::wanted(&found, &adopted, &new, Retain, false),
+        found,
+        "etcd has not answered from it"
+    );
+    assert_eq!(owners_of(&volume_record::wanted(&found, &adopted, &new, Retain, true)), ["restored", "new"]);
 }
 
 #[test]
@@ -356,8 +371,8 @@ fn a_record_without_settings_is_adopted_with_those_of_the_spec_and_gets_them_in_
         member(&restored(&pvc), None, &new).unwrap().spec.priority_class_name.as_deref(),
         Some("high")
     );
-    let written = volume_record::wanted(&pvc, &before, &old, false);
-    assert!(written != pvc && volume_record::wanted(&written, &before, &old, false) == written);
+    let written = volume_record::wanted(&pvc, &before, &old, Retain, false);
+    assert!(written != pvc && volume_record::wanted(&written, &before, &old, Retain, false) == written);
 }
 
 #[test]
@@ -377,4 +392,18 @@ fn a_restore_of_the_newest_data_of_this_cluster_adopts_its_volumes() {
         assert_eq!(adopts(json!({"latest": true, "cluster": name})), is_this, "{name}");
     }
     assert!(!adopts(json!({"revision": 7})) && !adopts(json!({"time": "2026-01-01T00:00:00Z"})));
+}
+
+#[test]
+fn the_operators_default_decides_only_for_a_spec_without_when_deleted() {
+    for (when_deleted, default, is_retained) in [
+        (None, Retain, true),
+        (None, Delete, false),
+        (Some(Retain), Delete, true),
+        (Some(Delete), Retain, false),
+    ] {
+        let cluster = formed("c", json!({"storage": {"whenDeleted": when_deleted}}));
+        assert_eq!(cluster.spec.storage.retains(default), is_retained);
+        assert_eq!(owners::of_secret(&cluster, default).is_empty(), is_retained);
+    }
 }

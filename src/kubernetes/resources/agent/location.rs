@@ -10,6 +10,8 @@ use crate::resources::volumes;
 const PRIVATE_KEYS: &str = "/etc/age";
 /// Where the store's Secret is mounted.
 const CREDENTIALS: &str = "/etc/store";
+/// Where the key of `s3.caSecretRef` is mounted. A bundle may be too large for a variable.
+const STORE_CA: &str = "/etc/store-ca";
 
 impl ContainerInputs {
     /// A volume is mounted at `path`.
@@ -23,6 +25,11 @@ impl ContainerInputs {
             }
             None if location.pvc.is_some() => {}
             None => self.workload_identity(location),
+        }
+        if let Some(ca) = location.ca() {
+            // The mount is optional, so that the agent can say that the key is missing.
+            self.files("store-ca", ca.name.clone(), &[&ca.key], STORE_CA);
+            self.set("S3_CA_FILE", format!("{STORE_CA}/{}", ca.key));
         }
         if let Some(pvc) = &location.pvc {
             self.set("PVC_MOUNT_PATH", path);

@@ -87,7 +87,7 @@ pub(crate) fn checking_pod(
 }
 
 /// A copy of the EtcdSnapshot with the schedule's current Secret references and store settings, if both name the same location.
-fn with_current_access(snapshot: &EtcdSnapshot, schedule: &EtcdSnapshotSchedule) -> EtcdSnapshot {
+pub(super) fn with_current_access(snapshot: &EtcdSnapshot, schedule: &EtcdSnapshotSchedule) -> EtcdSnapshot {
     let (mut snapshot, current) = (snapshot.clone(), schedule.spec.destination.clone());
     let had = &mut snapshot.spec.destination;
     if location_key(had) == location_key(&current) {

@@ -53,7 +53,7 @@ pub fn verification_pod(
     let room = Quantity(format!("{mebibytes}Mi"));
 
     let mut inputs = ContainerInputs::default();
-    inputs.snapshot(snapshot, sample.uid, true);
+    inputs.snapshot(&super::retention::with_current_access(snapshot, schedule), sample.uid, true);
     // The schedule may have got its Secret after the snapshot was taken.
     let has_keys = schedule.spec.destination.encryption.is_some();
     inputs.private_keys(if has_keys { &schedule.spec.destination } else { &snapshot.spec.destination });

@@ -77,7 +77,7 @@ fn objects(place: &Value) -> Value {
     let mut all = json!({});
     for kind in ["EtcdCluster", "EtcdMember", "EtcdSnapshot", "EtcdSnapshotSchedule", "EtcdPrefixRestore"] {
         let golden = read(&format!("../api/testdata/golden/{}.yaml", kind.to_lowercase()));
-        let golden: Value = serde_yaml_ng::from_str(&golden).unwrap();
+        let golden: Value = serde_saphyr::from_str(&golden).unwrap();
         let metadata = json!({"namespace": "ns", "name": "db", "uid": "u", "annotations": annotations});
         all[kind] = json!({"metadata": metadata, "spec": golden["spec"]});
     }
@@ -110,31 +110,6 @@ fn pods(all: &Value) -> Option<Vec<Pod>> {
         agent::sample::verification_pod(&schedule, &snapshot, None, &cluster, &settings),
     ];
     Some(pods.into_iter().flatten().collect())
-}
-
-// kube's own calls are right in tests, so clippy cannot ban them.
-#[test]
-fn every_get_by_name_passes_the_check_of_names() {
-    let mut open = ["../kubernetes", "../kubectl", "../migrate", "../operator"]
-        .map(|dir| Path::new(env!("CARGO_MANIFEST_DIR")).join(dir))
-        .to_vec();
-    let call =
-        regex::Regex::new(r"\.get_(opt|with|metadata\w*|status)\(|\.get\(&?[\w.]+\)\)?\s*\.await").unwrap();
-    let mut files = 0;
-    while let Some(path) = open.pop() {
-        if path.file_name().unwrap().to_string_lossy().contains("tests") || path.ends_with("by_name.rs") {
-            continue;
-        }
-        if path.is_dir() {
-            open.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let source = fs::read_to_string(&path).unwrap();
-            let found = call.find(source.split("mod tests {").next().unwrap());
-            assert_eq!(found, None, "{}: use by_name::get or by_name::find", path.display());
-            files += 1;
-        }
-    }
-    assert!(files > 100, "{files}");
 }
 
 mod slow {

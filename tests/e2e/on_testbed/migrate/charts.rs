@@ -34,7 +34,7 @@ struct Release {
 }
 
 fn objects(scene: &Scene, fixture: &str) -> Vec<Value> {
-    let list: Value = serde_yaml_ng::from_str(&sources::runnable(scene, fixture)).unwrap();
+    let list: Value = serde_saphyr::from_str(&sources::runnable(scene, fixture)).unwrap();
     list["items"].as_array().unwrap().clone()
 }
 
@@ -82,7 +82,7 @@ impl Release {
     fn save(&self, block: usize, file: &str) -> Value {
         let text = self.recipe.split("```yaml\n").nth(block + 1).unwrap().split("```").next().unwrap();
         fs::write(self.folder.join(file), text).unwrap();
-        serde_yaml_ng::from_str(text).unwrap()
+        serde_saphyr::from_str(text).unwrap()
     }
 
     /// The address that the application has now.
@@ -161,7 +161,7 @@ impl Release {
         }
         settled(scene, "db", 3).await;
         assert_eq!(identities(scene).await, members, "each member has found its data");
-        let retains = |cluster: &EtcdCluster| cluster.spec.storage.retains();
+        let retains = |cluster: &EtcdCluster| cluster.spec.storage.when_deleted.is_none();
         scene.already("db", "the volumes outlive the cluster", retains).await;
     }
 

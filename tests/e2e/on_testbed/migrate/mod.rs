@@ -200,10 +200,10 @@ pub(crate) async fn whole_life(source: Source, secure: bool) {
         scene.scale("db", replicas).await;
         settled(&scene, "db", replicas).await;
     }
-    scene.edit("db", json!({"spec": {"version": "3.7.3"}})).await;
+    scene.edit("db", json!({"spec": {"version": "3.7.5"}})).await;
     settled(&scene, "db", 3).await;
     for pod in scene.pods().await.into_iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
-        assert_eq!(pod.spec.unwrap().containers[0].image.as_deref(), Some("quay.io/coreos/etcd:v3.7.3"));
+        assert_eq!(pod.spec.unwrap().containers[0].image.as_deref(), Some("quay.io/coreos/etcd:v3.7.5"));
     }
     assert_eq!(etcd::list(&scene, "db").await.unwrap().cluster_id, id);
     writer.finish(&scene).await;
@@ -215,7 +215,6 @@ pub(crate) async fn whole_life(source: Source, secure: bool) {
 async fn the_tool_needs_only_a_service_account() {
     const INSIDE: &str = "ETCD_OPERATOR_TEST_AS_POD_OF";
     if let Ok(namespace) = std::env::var(INSIDE) {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let arguments = Arguments::parse_from(["etcd-migrate", "--skip-controller-check", "-n", &namespace]);
         return run(arguments, &mut io::stdout()).await.unwrap();
     }

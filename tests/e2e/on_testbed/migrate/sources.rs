@@ -36,7 +36,7 @@ pub(super) async fn make(scene: &Scene, source: Source, secure: bool) {
         text = text.replace("              - --peer-auto-tls\n", "");
         certificates(scene).await;
     }
-    let list: Value = serde_yaml_ng::from_str(&text).unwrap();
+    let list: Value = serde_saphyr::from_str(&text).unwrap();
     let mut objects = list["items"].as_array().unwrap().clone();
     objects.iter_mut().filter(|_| secure).for_each(|object| with_tls(object, ["server", "peer"]));
     match source {

@@ -849,8 +849,8 @@ async fn minor_skipped() {
         "minor_skipped",
         expected,
         async |scene| {
-            running(scene, json!({"version": "3.5.35"})).await;
-            scene.edit("db", json!({"spec": {"version": "3.7.3"}})).await;
+            running(scene, json!({"version": "3.5.37"})).await;
+            scene.edit("db", json!({"spec": {"version": "3.7.5"}})).await;
         },
         async |scene, printed, _| {
             printed.edit(scene, json!({"version": VERSION})).await;
@@ -868,7 +868,7 @@ async fn downgrade_not_confirmed() {
         expected,
         async |scene| {
             running(scene, json!({})).await;
-            scene.edit("db", json!({"spec": {"version": "3.5.35"}})).await;
+            scene.edit("db", json!({"spec": {"version": "3.5.37"}})).await;
         },
         async |scene, printed, _| {
             let mut words = printed.why().split(' ').map(|word| word.trim_end_matches('.'));

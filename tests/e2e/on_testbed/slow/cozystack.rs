@@ -1,12 +1,13 @@
 //! Cozystack's etcd, with certificates from the real cert-manager and a kube-apiserver as its client. The cluster is created, taken
-//! over from the Go operator, or migrated from v1alpha1. Then each loses a member, is saved, and is restored by Cozystack's steps.
+//! over from the Go operator, or migrated from v1alpha1. Then each loses a member, is saved to a store with a private CA, and is restored by
+//! Cozystack's steps.
 //!
 //! The tests print a transcript. `ETCD_OPERATOR_TESTBED_DOMAIN=cozy.local make testbed` gives them Cozystack's cluster domain.
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use etcd_operator_api::EtcdCluster;
+use etcd_operator_api::{EtcdCluster, EtcdMember, WhenDeleted};
 use etcd_operator_testbed::{ObjectStore, eventually};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::api::ListParams;
@@ -26,6 +27,9 @@ use crate::takeover::{go_operator, play, pods, ready, settled};
 const CERTIFICATES: &str = include_str!("../../../fixtures/cozystack/certificates.yaml");
 const CLUSTER: &str = include_str!("../../../fixtures/cozystack/cluster.yaml");
 
+/// What `values-cozystack.yaml` gives the operator.
+const SETTINGS: [(&str, &str); 2] = [snapshots::IMAGE, ("ETCD_OPERATOR_DEFAULT_WHEN_DELETED", "Delete")];
+
 struct Tenant {
     scene: Scene,
     store: ObjectStore,
@@ -33,16 +37,21 @@ struct Tenant {
 }
 
 fn items(text: &str) -> Vec<Value> {
-    let mut list: Value = serde_yaml_ng::from_str(text).unwrap();
+    let mut list: Value = serde_saphyr::from_str(text).unwrap();
     serde_json::from_value(list["items"].take()).unwrap()
 }
 
 impl Tenant {
     async fn new(certificates: &str) -> Self {
-        let scene = Scene::without_operator("cozy").await;
+        let mut scene = Scene::without_operator("cozy").await;
+        scene.when_deleted = WhenDeleted::Delete;
         let mut cert_manager = CertManager::absent(&scene);
         cert_manager.install(&scene).await;
-        let tenant = Self { store: snapshots::prepare(&scene).await, scene, _cert_manager: cert_manager };
+        let tenant = Self {
+            store: snapshots::prepare_with_private_ca(&scene).await,
+            scene,
+            _cert_manager: cert_manager,
+        };
         println!("{}", sh(&tenant.scene, "grep search /etc/resolv.conf").await);
         tenant.apply(&items(certificates)).await;
         tenant.kubectl("wait certificate --all --for=condition=Ready --timeout=5m").await;
@@ -133,18 +142,21 @@ impl Tenant {
         assert_eq!(said.matches("Finished defragmenting").count(), 3);
     }
 
+    fn location(&self, key: &str) -> Value {
+        let mut location = snapshots::location(&self.store, key);
+        location["s3"]["caSecretRef"] = json!({"name": "s3-ca", "key": "ca.crt"});
+        location
+    }
+
     async fn save_and_restore(&self) {
         self.apply(&[json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdSnapshot",
             "metadata": {"name": "nightly"},
-            "spec": {"clusterRef": {"name": "etcd"}, "destination": snapshots::location(&self.store, "tenant/etcd/")}})])
+            "spec": {"clusterRef": {"name": "etcd"}, "destination": self.location("tenant/etcd/")}})])
             .await;
         let uri = complete(&self.scene, "nightly").await.artifact.unwrap().uri;
         println!("the snapshot is at {uri}\n");
-        // Cozystack waits for the volumes to go.
-        self.scene.edit("etcd", json!({"spec": {"storage": {"whenDeleted": "Delete"}}})).await;
-        let is_owned = |pvc: &PersistentVolumeClaim| !pvc.owner_references().is_empty();
-        self.scene.wait_all("the volumes have owners", |pvcs| pvcs.iter().all(is_owned)).await;
         self.kubectl("delete etcdcluster etcd").await;
+        // Cozystack waits for the volumes to go.
         let volumes = ListParams::default().labels("app.kubernetes.io/instance=etcd");
         eventually("no volume of the cluster", LIMIT, async || {
             let left = self.scene.api::<PersistentVolumeClaim>().list(&volumes).await.unwrap().items.len();
@@ -154,10 +166,29 @@ impl Tenant {
         .unwrap();
         let key = uri.strip_prefix(&format!("s3://{}/", ObjectStore::BUCKET)).unwrap();
         let mut objects = items(CLUSTER);
-        objects[0]["spec"]["bootstrap"] =
-            json!({"restore": {"source": snapshots::location(&self.store, key)}});
+        objects[0]["spec"]["bootstrap"] = json!({"restore": {"source": self.location(key)}});
         self.apply(&objects).await;
         self.kubectl("wait etcdcluster etcd --for=condition=Available --timeout=5m").await;
+    }
+
+    async fn restart_the_seed_without_the_secrets_of_the_restore(&self) {
+        self.kubectl("delete secret s3 s3-ca").await;
+        let members = self.scene.api::<EtcdMember>().list(&ListParams::default()).await.unwrap();
+        let seed = members.iter().find(|member| member.spec.bootstrap).unwrap().name_any();
+        self.kubectl(&format!("delete pod {seed}")).await;
+        ready(&self.scene, &seed).await;
+        converged(&self.scene, "etcd", 3, LIMIT).await;
+    }
+
+    /// A tenant of the same name, created before Kubernetes has collected the old one's objects.
+    async fn recreate(&self) {
+        let old = self.scene.get("etcd").await.status_or_default().cluster_id.clone();
+        self.kubectl("delete etcdcluster etcd").await;
+        self.apply(&items(CLUSTER)).await;
+        converged(&self.scene, "etcd", 3, LIMIT).await;
+        assert_ne!(self.scene.get("etcd").await.status_or_default().cluster_id, old);
+        let keys = etcd::ask(&self.scene, "etcd", &["get", "--prefix", "", "--limit=1"]).await.unwrap();
+        assert_eq!(keys["kvs"], Value::Null, "it has the data of the deleted tenant");
     }
 
     /// What every cluster goes through, however it came to this operator.
@@ -172,12 +203,14 @@ impl Tenant {
 
         self.save_and_restore().await;
         converged(&self.scene, "etcd", 3, LIMIT).await;
+        self.restart_the_seed_without_the_secrets_of_the_restore().await;
         let (mut process, api, _) = self.api_server().await;
         for name in [first, second] {
             println!("after the restore it reads ConfigMap {}", api.get(&name).await.unwrap().name_any());
         }
         process.kill().await.unwrap();
         self.kubectl("get etcdcluster,etcdsnapshot,pod").await;
+        self.recreate().await;
         let name = self.scene.namespace.name();
         self.kubectl(&format!("delete mutatingadmissionpolicybinding,mutatingadmissionpolicy {name}")).await;
         self.scene.finish().await;
@@ -186,7 +219,7 @@ impl Tenant {
     /// Starts the operator beside three Pods that it did not create. None of them restarts.
     async fn take_over(&mut self) {
         let before = pods(&self.scene).await;
-        self.scene.start(&[snapshots::IMAGE]).await;
+        self.scene.start(&SETTINGS).await;
         // The Go operator's status looks settled too, but has no such field.
         let is_ours = |cluster: &EtcdCluster| cluster.status_or_default().drift.is_some();
         self.scene.wait_within("etcd", "a status of this operator", LIMIT, is_ours).await;
@@ -199,7 +232,7 @@ impl Tenant {
 #[tokio::test]
 async fn cozystacks_cluster_is_created_healed_saved_and_restored() {
     let mut tenant = Tenant::new(CERTIFICATES).await;
-    tenant.scene.start(&[snapshots::IMAGE]).await;
+    tenant.scene.start(&SETTINGS).await;
     tenant.apply(&items(CLUSTER)).await;
     converged(&tenant.scene, "etcd", 3, LIMIT).await;
     Box::pin(tenant.lives_on()).await;
@@ -208,7 +241,9 @@ async fn cozystacks_cluster_is_created_healed_saved_and_restored() {
 /// Gives an object of the Go operator what that makes of Cozystack's spec.
 fn as_in_cozystack(object: &mut Value, spec: &Value) {
     let copy = |to: &mut Value| {
-        for field in ["storage", "options", "resources", "additionalMetadata", "topologySpreadConstraints"] {
+        for field in
+            ["storage", "options", "resources", "additionalMetadata", "affinity", "topologySpreadConstraints"]
+        {
             to[field] = spec[field].clone();
         }
     };

@@ -125,7 +125,7 @@ async fn changes(scene: &Scene, folder: &Path) {
     println!("{lost} is replaced after {:?}", start.elapsed());
 
     let roll = Rollout::watch(scene).await;
-    scene.edit("db", json!({"spec": {"version": "3.7.3", "options": {"maxTxnOps": 200}}})).await;
+    scene.edit("db", json!({"spec": {"version": "3.7.5", "options": {"maxTxnOps": 200}}})).await;
     tls::issue(scene, "db", &tls.new).await;
     reaches(scene, "db-server", CLIENT_PORT).await;
     // Every member accepts it by now. The peers' last rollout is still to come, and makes the API server connect again.

@@ -26,7 +26,7 @@ async fn prepare(scene: &Scene, recipe: &str) -> Vec<String> {
     };
     let postgres = sh(scene, "ls -d /usr/lib/postgresql/*/bin | tail -n 1").await;
     let documents = Vec::from_iter(read(&path).split("\n---\n").map(|document| {
-        let mut object: Value = serde_yaml_ng::from_str(document).unwrap();
+        let mut object: Value = serde_saphyr::from_str(document).unwrap();
         if let Some(pod) = object.pointer_mut("/spec/template/spec") {
             mount_programs(pod, postgres.trim());
         }

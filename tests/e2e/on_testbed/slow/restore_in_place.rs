@@ -85,21 +85,21 @@ async fn a_damaged_source_stops_no_member_and_leaves_nothing_when_it_is_withdraw
 #[tokio::test]
 async fn a_restore_with_the_older_version_undoes_an_upgrade() {
     let (scene, store) = begin("in-place-undo").await;
-    scene.create(&spec::cluster_with("db", 1, |spec| spec.version = "3.5.35".to_owned())).await;
+    scene.create(&spec::cluster_with("db", 1, |spec| spec.version = "3.5.37".to_owned())).await;
     converged(&scene, "db", 1, LIMIT).await;
     ask(&scene, &["put", "before", "1"]).await;
     save(&scene, &store).await;
-    scene.edit("db", json!({"spec": {"version": "3.6.16"}})).await;
+    scene.edit("db", json!({"spec": {"version": "3.6.18"}})).await;
     let runs = |member: &EtcdMember, version: &str| json!(member.status)["version"] == version;
     let member = scene.members().await[0].name_any();
-    scene.wait_within(&member, "it is upgraded", LIMIT, |member| runs(member, "3.6.16")).await;
+    scene.wait_within(&member, "it is upgraded", LIMIT, |member| runs(member, "3.6.18")).await;
     let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
 
     let request = json!({"clusterID": id, "source": snapshots::source(&store, "one"), "skipSnapshot": true});
-    scene.edit("db", json!({"spec": {"version": "3.5.35", "replicas": 2, "restoreInPlace": request}})).await;
+    scene.edit("db", json!({"spec": {"version": "3.5.37", "replicas": 2, "restoreInPlace": request}})).await;
     reaches(&scene, RestoreInPlacePhase::Restored).await;
     converged(&scene, "db", 2, LIMIT).await;
-    scene.wait_all("each member runs the older version", |all| all.iter().all(|m| runs(m, "3.5.35"))).await;
+    scene.wait_all("each member runs the older version", |all| all.iter().all(|m| runs(m, "3.5.37"))).await;
     assert_eq!(ask(&scene, &["get", "before"]).await["count"], 1);
     scene.finish().await;
 }

@@ -79,7 +79,7 @@ async fn of_one_cluster_the_highest_revision_is_the_newest_whatever_its_date() {
 async fn the_entry_records_the_spec_and_keeps_protected_data_out_of_a_plaintext_cluster() {
     let (folder, store, server) =
         (Folder::new(), Store::start(false).await, Server::seed(version("3.6"), &[]).await);
-    let spec = r#"{"clients":[{"name":"payroll"}],"version":"3.6.16"}"#;
+    let spec = r#"{"clients":[{"name":"payroll"}],"version":"3.6.18"}"#;
     let recording = |place| with(with(place, "CLUSTER_SPEC", spec), "CLUSTER_CLIENT_TLS", "Mutual");
     for (place, file) in [
         (volume(&folder.0, "prod"), volume(&folder.0, "prod/a.db")),

@@ -12,11 +12,7 @@ mod stored;
 mod targets;
 mod undo;
 
-use std::{
-    net::SocketAddr,
-    process::Stdio,
-    time::{Duration, SystemTime},
-};
+use std::{net::SocketAddr, process::Stdio, time::Duration};
 
 use etcd_client::{Client, GetOptions};
 use etcd_operator_core::etcd::Probe;
@@ -163,5 +159,5 @@ async fn keys_at(place: &Env, target: &str) -> Result<String, String> {
 }
 
 fn now() -> String {
-    chrono::DateTime::<chrono::Utc>::from(SystemTime::now()).to_rfc3339()
+    k8s_openapi::jiff::Timestamp::now().to_string()
 }

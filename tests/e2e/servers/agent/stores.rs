@@ -45,6 +45,27 @@ async fn secrets_endpoints_and_buckets_work_as_people_type_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_private_ca_is_trusted_from_its_file_and_verification_can_be_skipped() {
+    let (store, folder) = (Store::start(true).await, Folder::new());
+    let (ca, place): (Vec<_>, Vec<_>) = store.at("").into_iter().partition(|(name, _)| *name == "S3_CA");
+    let reach = |name, value: &str| delete(&with(place.clone(), name, value), "one", "uid-1", "");
+    let file = folder.0.join("ca.crt");
+    let from_file = || reach("S3_CA_FILE", file.to_str().unwrap());
+    assert!(from_file().unwrap_err().contains("s3.caSecretRef names does not exist"));
+    fs::write(&file, "0\u{82}").unwrap();
+    assert!(from_file().unwrap_err().contains("no certificate in PEM"));
+    let other = etcd_operator_test_support::certificates::Ca::new("other").pem();
+    fs::write(&file, &other).unwrap();
+    assert!(from_file().unwrap_err().contains("no trusted CA"));
+    // Larger than a variable may be, as a system's bundle is, and cut off.
+    let bundle = format!("\u{feff}{}{}{}", other.repeat(400), ca[0].1, &other[..100]);
+    fs::write(&file, bundle.replace('\n', "\r\n")).unwrap();
+    from_file().unwrap();
+    reach("S3_INSECURE_SKIP_TLS_VERIFY", "true").unwrap();
+    assert!(reach("S3_INSECURE_SKIP_TLS_VERIFY", "false").unwrap_err().contains("no trusted CA"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_restored_by_the_key_in_its_uri_and_by_the_key_that_was_typed() {
     let store = Store::start(false).await;
     let server = Server::seed(version("3.6"), &[]).await;

@@ -14,7 +14,7 @@ async fn the_name_of_roots_secret_can_be_corrected_only_while_it_is_unusable() {
     let bench = Bench::new("root-secret").await;
     let named = |name: &str| json!({"spec": {"auth": {"rootCredentialsSecretRef": {"name": name}}}});
     // Without `enabled` an invalid name can be stored, as it could with an earlier CRD.
-    bench.cluster(json!({"version": "3.6.16", "auth": {"rootCredentialsSecretRef": {}}})).await;
+    bench.cluster(json!({"version": "3.6.18", "auth": {"rootCredentialsSecretRef": {}}})).await;
     for name in ["db root", &"a".repeat(254), "db-rot"] {
         assert_eq!(edit(&bench, &named(name)).await, "accepted", "{name}");
     }

@@ -45,7 +45,6 @@ use kube::{
     Api, Client, ResourceExt,
     api::{Patch, PatchParams, PostParams},
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
 use server::Server;
 use tokio::time::timeout;
@@ -109,7 +108,7 @@ impl Bench {
 
 fn full() -> Value {
     json!({
-        "version": "3.6.16",
+        "version": "3.6.18",
         "storage": {"size": "20Gi", "storageClassName": ""},
         "resources": {"requests": {"cpu": "2"}, "limits": {"memory": "4Gi"}},
         "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
@@ -126,7 +125,7 @@ fn full() -> Value {
 
 #[tokio::test]
 async fn every_object_that_is_built_is_accepted_under_the_restricted_standard() {
-    for (namespace, spec) in [("plain", json!({"version": "3.6.16"})), ("full", full())] {
+    for (namespace, spec) in [("plain", json!({"version": "3.6.18"})), ("full", full())] {
         let bench = Bench::new(namespace).await;
         let cluster = bench.cluster(spec).await;
         for kind in [ServiceKind::Headless, ServiceKind::Client] {
@@ -152,7 +151,7 @@ async fn every_object_that_is_built_is_accepted_under_the_restricted_standard() 
 #[tokio::test]
 async fn a_service_as_stored_has_not_drifted_and_every_edit_takes_one_repair() {
     let bench = Bench::new("drift").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let owner = cluster.uid().unwrap();
     let services: Api<Service> = bench.api();
     let edits = [
@@ -195,7 +194,7 @@ async fn a_service_as_stored_has_not_drifted_and_every_edit_takes_one_repair() {
 #[tokio::test]
 async fn a_pdb_as_stored_has_not_drifted_and_every_edit_takes_one_repair() {
     let bench = Bench::new("budget").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let owner = cluster.uid().unwrap();
     let wanted = pdb::disruption_budget(&cluster, 2, None).unwrap();
     let mut old = wanted.clone();
@@ -244,7 +243,7 @@ async fn a_pdb_as_stored_has_not_drifted_and_every_edit_takes_one_repair() {
 #[tokio::test]
 async fn a_write_hits_only_the_version_that_was_read() {
     let bench = Bench::new("versions").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let member = bench.member(&cluster).await;
     let pod = bench.pod(&member).await;
     let read = Target::of(&pod).unwrap();
@@ -282,7 +281,7 @@ async fn a_write_hits_only_the_version_that_was_read() {
 #[tokio::test]
 async fn a_late_eviction_spares_the_next_pod_of_that_name() {
     let bench = Bench::new("evictions").await;
-    let member = bench.member(&bench.cluster(json!({"version": "3.6.16"})).await).await;
+    let member = bench.member(&bench.cluster(json!({"version": "3.6.18"})).await).await;
     let first = Target::of(&bench.pod(&member).await).unwrap();
     assert_eq!(bench.writer.evict_pod(&first, None).await, Ok(Deleted::Requested));
     assert_eq!(bench.writer.evict_pod(&first, None).await, Ok(Deleted::Gone));
@@ -298,7 +297,7 @@ async fn a_late_eviction_spares_the_next_pod_of_that_name() {
 #[tokio::test]
 async fn a_refused_write_is_not_ambiguous() {
     let bench = Bench::new("refusals").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let member = bench.member(&cluster).await;
     let target = Target::of(&member).unwrap();
     let invalid = bench
@@ -319,7 +318,7 @@ async fn a_refused_write_is_not_ambiguous() {
 #[tokio::test]
 async fn our_finalizer_comes_with_the_member_and_goes_without_taking_another_along() {
     let bench = Bench::new("finalizers").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let member = bench.member(&cluster).await;
     assert_eq!(member.finalizers(), [labels::MEMBER_FINALIZER]);
     let members: Api<EtcdMember> = bench.api();
@@ -403,7 +402,7 @@ async fn another_operator_is_known_by_the_permissions_that_the_shipped_role_gran
     let bench = Bench::new("rights").await;
     let create = PostParams::default();
     let manifests = include_str!("../../../../deploy/kustomize/base/operator.yaml");
-    let manifests = serde_yaml_ng::Deserializer::from_str(manifests).map(|d| Value::deserialize(d).unwrap());
+    let manifests = serde_saphyr::from_multiple::<Value>(manifests).unwrap();
     let role = manifests.into_iter().find(|object| object["kind"] == "ClusterRole").unwrap();
     let role: ClusterRole = serde_json::from_value(role).unwrap();
     Api::all(bench.client.clone()).create(&create, &role).await.unwrap();
@@ -441,7 +440,7 @@ async fn another_operator_is_known_by_the_permissions_that_the_shipped_role_gran
 #[tokio::test]
 async fn the_stores_show_what_happens_and_wake_whom_it_concerns() {
     let bench = Bench::new("stores").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let uid: Uid = cluster.uid().unwrap().into();
     let stores = Stores::start(bench.client.clone(), std::slice::from_ref(&bench.namespace));
     timeout(SOON, stores.ready()).await.unwrap();
@@ -491,8 +490,7 @@ async fn the_policies_to_copy_are_accepted() {
     let mut accepted = 0;
     for file in std::fs::read_dir(directory).unwrap() {
         let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
-        for document in serde_yaml_ng::Deserializer::from_str(&text) {
-            let document = Value::deserialize(document).unwrap();
+        for document in serde_saphyr::from_multiple::<Value>(&text).unwrap() {
             if document["kind"] == "ValidatingAdmissionPolicy" {
                 let policy = serde_json::from_value(document).unwrap();
                 // No binding is made, so it is not in force for the other tests.
@@ -507,7 +505,7 @@ async fn the_policies_to_copy_are_accepted() {
 #[tokio::test]
 async fn an_event_is_accepted_and_found_at_its_object() {
     let bench = Bench::new("events").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let events = Events::start(bench.client.clone(), "instance".into());
     events.publish(&cluster, Reason::SeedCreated, "created EtcdMember db-x7k2p");
     events.publish(&cluster, Reason::SeedCreated, "created EtcdMember db-x7k2p");
@@ -531,7 +529,7 @@ async fn an_event_is_accepted_and_found_at_its_object() {
 #[tokio::test]
 async fn times_are_read_as_the_api_server_writes_them() {
     let bench = Bench::new("times").await;
-    let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
+    let cluster = bench.cluster(json!({"version": "3.6.18"})).await;
     let created = observed::member(&bench.member(&cluster).await).created;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let now = Time(u64::try_from(now.as_millis()).unwrap());

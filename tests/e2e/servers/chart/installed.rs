@@ -30,7 +30,7 @@ struct Oldest {
 
 impl Oldest {
     async fn start() -> Self {
-        let chart: Value = serde_yaml_ng::from_str(&read(format!("{CHART}/Chart.yaml"))).unwrap();
+        let chart: Value = serde_saphyr::from_str(&read(format!("{CHART}/Chart.yaml"))).unwrap();
         let version =
             chart["kubeVersion"].as_str().unwrap().trim_start_matches(">=").trim_end_matches(".0-0");
         let (helm, apiserver) = (tool("helm"), tool(&format!("kube-apiserver-{version}")));
@@ -180,7 +180,7 @@ async fn on_the_oldest_kubernetes_the_operator_begins_a_cluster_with_the_rights_
         .kill_on_drop(true)
         .spawn()
         .unwrap();
-    let mut cluster: Value = serde_yaml_ng::from_str(&read("deploy/examples/etcdcluster.yaml")).unwrap();
+    let mut cluster: Value = serde_saphyr::from_str(&read("deploy/examples/etcdcluster.yaml")).unwrap();
     cluster["spec"]["deletionProtection"] = json!(true);
     oldest.apply(&cluster, false).await.unwrap();
     let ours = |object: &Value| object["metadata"]["labels"][etcd_operator_api::labels::CLUSTER] == "example";

@@ -13,13 +13,10 @@ use std::{
 use etcd_operator_actors::Metric;
 use etcd_operator_api::{labels, names::METRICS_PORT};
 use etcd_operator_test_support::ROOT;
-use k8s_openapi::{
-    api::{
-        apps::v1::Deployment,
-        core::v1::{ConfigMap, Namespace, PodSpec, Service, ServiceAccount},
-        rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding},
-    },
-    serde::Deserialize as _,
+use k8s_openapi::api::{
+    apps::v1::Deployment,
+    core::v1::{ConfigMap, Namespace, PodSpec, Service, ServiceAccount},
+    rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding},
 };
 use serde_json::{Value, json};
 
@@ -42,8 +39,7 @@ const CHART: &str = "deploy/helm/etcd-operator";
 type Objects = BTreeMap<(String, String), Value>;
 
 fn documents(text: &str) -> Objects {
-    let documents =
-        serde_yaml_ng::Deserializer::from_str(text).map(|document| Value::deserialize(document).unwrap());
+    let documents = serde_saphyr::from_multiple::<Value>(text).unwrap().into_iter();
     let word =
         |value: &Value| value.as_str().unwrap_or_else(|| panic!("no kind or name: {value}")).to_owned();
     let named = documents.filter(|object| !object.is_null());
@@ -278,7 +274,7 @@ fn with_everything_on_each_object_is_one_that_the_api_knows() {
         }
     }
     let rules = &get(&rendered, "PrometheusRule", "etcd-operator")["spec"];
-    assert_eq!(*rules, serde_yaml_ng::from_str::<Value>(&queries::read(queries::ALERTS)).unwrap());
+    assert_eq!(*rules, serde_saphyr::from_str::<Value>(&queries::read(queries::ALERTS)).unwrap());
     for (file, board) in queries::dashboards() {
         let name = format!("etcd-operator-dashboard-{}", file.trim_end_matches(".json"));
         let text = get(&rendered, "ConfigMap", &name)["data"][&file].as_str().unwrap().to_owned();
@@ -372,8 +368,37 @@ fn the_service_monitor_reaches_the_operator_and_keeps_the_namespaces_of_clusters
         assert_eq!(endpoint["port"], port["name"]);
         assert_eq!(container_port(&template["spec"], &port["targetPort"]), Some(number));
         assert_eq!(endpoint["scheme"].as_str(), scheme);
-        assert_eq!(endpoint["bearerTokenFile"].is_string(), scheme.is_some());
+        assert_eq!(endpoint["bearerTokenFile"], Value::Null);
+        let token = endpoint["authorization"]["credentials"]["name"].as_str();
+        assert_eq!(token.is_some(), scheme.is_some());
+        if let Some(token) = token {
+            let annotations = &get(&rendered, "Secret", token)["metadata"]["annotations"];
+            let account = annotations["kubernetes.io/service-account.name"].as_str().unwrap();
+            let binding = get(&rendered, "ClusterRoleBinding", "etcd-operator-metrics-reader-token");
+            assert_eq!(
+                binding["subjects"][0]["name"],
+                get(&rendered, "ServiceAccount", account)["metadata"]["name"]
+            );
+            let role = get(&rendered, "ClusterRole", binding["roleRef"]["name"].as_str().unwrap());
+            assert_eq!(role["rules"], json!([{"nonResourceURLs": ["/metrics"], "verbs": ["get"]}]));
+        }
         assert_eq!(endpoint["honorLabels"].as_bool(), Some(true));
+    }
+}
+
+#[test]
+fn only_the_values_for_cozystack_delete_the_volumes_of_a_deleted_cluster() {
+    let helm = tool("helm");
+    let image = json!({"repository": "example/operator"});
+    let mut cozystack: Value =
+        serde_saphyr::from_str(&queries::read(format!("{CHART}/values-cozystack.yaml"))).unwrap();
+    cozystack["image"] = image.clone();
+    for (values, expected) in [(json!({ "image": image }), None), (cozystack, Some("Delete"))] {
+        let rendered = render(&helm, &values).unwrap();
+        let deployment = rendered.iter().find(|((kind, _), _)| kind == "Deployment").unwrap().1;
+        let env = deployment["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap();
+        let setting = env.iter().find(|variable| variable["name"] == "ETCD_OPERATOR_DEFAULT_WHEN_DELETED");
+        assert_eq!(setting.and_then(|variable| variable["value"].as_str()), expected);
     }
 }
 
@@ -392,7 +417,7 @@ fn the_pod_monitor_reaches_the_members_of_all_namespaces_and_names_their_cluster
     let golden = queries::read(
         "src/kubernetes/resources/tests/snapshots/etcd_operator_kubernetes__resources__tests__pod_seed.snap",
     );
-    let member: Value = serde_yaml_ng::from_str(golden.split_once("\n---\n").unwrap().1).unwrap();
+    let member: Value = serde_saphyr::from_str(golden.split_once("\n---\n").unwrap().1).unwrap();
     let endpoint = &monitor["podMetricsEndpoints"][0];
     assert_eq!(container_port(&member["spec"], &endpoint["port"]), Some(u64::from(METRICS_PORT)));
     let source = format!("__meta_kubernetes_pod_label_{}", labels::CLUSTER.replace(['.', '/', '-'], "_"));
@@ -460,7 +485,7 @@ fn the_chart_has_no_fault_that_helm_knows_and_the_version_of_the_operator() {
     let helm = tool("helm");
     let output = run(&helm, &["lint", "--strict", "--set=image.repository=x", CHART], "");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    let chart: Value = serde_yaml_ng::from_str(&queries::read(format!("{CHART}/Chart.yaml"))).unwrap();
+    let chart: Value = serde_saphyr::from_str(&queries::read(format!("{CHART}/Chart.yaml"))).unwrap();
     assert_eq!(
         (&chart["version"], &chart["appVersion"]),
         (&json!(env!("CARGO_PKG_VERSION")), &chart["version"])

@@ -27,7 +27,7 @@ async fn until(what: &str, mut done: impl AsyncFnMut() -> Result<(), String>) {
 }
 
 fn peers(secret: &str) -> Value {
-    json!({"version": "3.6.16", "tls": {"peer": {"secretRef": {"name": secret}}}})
+    json!({"version": "3.6.18", "tls": {"peer": {"secretRef": {"name": secret}}}})
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ pub(super) async fn apply_policies(server: &Server, file: &str) {
 }
 
 async fn cluster(server: &Server, namespace: &str, name: &str, protected: Option<bool>) -> Api<EtcdCluster> {
-    let mut spec = json!({"version": "3.6.16"});
+    let mut spec = json!({"version": "3.6.18"});
     if let Some(protected) = protected {
         spec["deletionProtection"] = json!(protected);
     }
@@ -230,7 +230,7 @@ mod slow {
         crds(&server).await;
         let record = VolumeRecord {
             cluster_id: "00000000000000ab".into(),
-            version: "3.6.16".into(),
+            version: "3.6.18".into(),
             ..Default::default()
         };
         let (recorded, left) =
@@ -252,7 +252,7 @@ mod slow {
             apply(&claims, json!({"metadata": metadata, "spec": spec})).await;
         }
         let clusters = cluster(&server, "a", "db", None).await;
-        let spec = json!({"clusterName": "db", "version": "3.6.16", "storage": {}, "initialCluster": "x", "clusterToken": "t"});
+        let spec = json!({"clusterName": "db", "version": "3.6.18", "storage": {}, "initialCluster": "x", "clusterToken": "t"});
         let members = Api::<EtcdMember>::namespaced(server.client(), "a");
         apply(&members, json!({"metadata": {"name": "db-used"}, "spec": spec})).await;
         let listed = async |line: &str| {
@@ -299,6 +299,6 @@ mod slow {
             }
         }
         let table = plugin(&server, "volumes etcdcluster/db -n a").await;
-        assert!(table.contains("data-db-used  Retained    00000000000000ab  3.6.16"), "{table}");
+        assert!(table.contains("data-db-used  Retained    00000000000000ab  3.6.18"), "{table}");
     }
 }

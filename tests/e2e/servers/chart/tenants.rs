@@ -107,7 +107,7 @@ impl Bench {
     /// Creates the object `db`. Returns "accepted" or the refusal.
     async fn create(&self, kind: &str, namespace: &str, mut spec: Value, dry_run: bool) -> String {
         match kind {
-            "EtcdCluster" => spec["version"] = json!("3.6.16"),
+            "EtcdCluster" => spec["version"] = json!("3.6.18"),
             _ => spec["clusterRef"] = json!({"name": "db"}),
         }
         let object = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": kind,

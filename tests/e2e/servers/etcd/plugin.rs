@@ -34,12 +34,12 @@ fn certificate(name: &str, ca: &Ca, pair: &Pair) -> (String, Value) {
 fn objects() -> BTreeMap<String, Value> {
     let cluster = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdCluster",
         "metadata": {"name": "db", "namespace": "ns", "uid": "u"},
-        "spec": {"replicas": 1, "version": "3.6.16", "storage": {"size": "1Gi"},
+        "spec": {"replicas": 1, "version": "3.6.18", "storage": {"size": "1Gi"},
             "tls": {"client": {"serverSecretRef": {"name": "server"}, "operatorClientSecretRef": {"name": "operator"}}},
             "auth": {"enabled": true, "rootCredentialsSecretRef": {"name": "root"}}}});
     let member = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdMember",
         "metadata": {"name": POD, "namespace": "ns", "uid": "m"},
-        "spec": {"clusterName": "db", "version": "3.6.16", "storage": {"size": "1Gi"}, "initialCluster": "x", "clusterToken": "t"},
+        "spec": {"clusterName": "db", "version": "3.6.18", "storage": {"size": "1Gi"}, "initialCluster": "x", "clusterToken": "t"},
         "status": {"isVoter": true}});
     let owner = json!({"apiVersion": member["apiVersion"], "kind": "EtcdMember", "name": POD, "uid": "m", "controller": true});
     let pod = json!({"metadata": {"name": POD, "namespace": "ns", "uid": "p", "ownerReferences": [owner],
@@ -111,7 +111,6 @@ impl World {
 }
 
 async fn a_plugin_finds_its_own_way_in(version: &str) {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let world = World::new(version).await;
     // Neither the server's certificate nor the operator's copy of it.
     let client = certificate("operator", &world.ca, &world.ca.sign(&[]));
@@ -166,7 +165,6 @@ fn secrets(world: &World) -> Vec<(String, Value)> {
 
 #[tokio::test]
 async fn port_forwards_go_through_the_proxy() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let world = World::new(version("3.6")).await;
     let path = world.server.dir().join("kubeconfig");
     let objects = objects().into_iter().chain(secrets(&world)).collect();
@@ -185,7 +183,6 @@ async fn port_forwards_go_through_the_proxy() {
 
 #[tokio::test]
 async fn a_session_whose_sockets_would_not_fit_uses_ports_that_only_its_own_certificate_opens() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let world = World::new(version("3.6")).await;
     let (short, long) = (format!(r#""name":"{POD}""#), format!(r#""name":"{POD}{}""#, "x".repeat(100)));
     let renamed = |object: Value| serde_json::from_str(&object.to_string().replace(&short, &long)).unwrap();

@@ -22,7 +22,6 @@ struct Scene {
 
 impl Scene {
     async fn new() -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let (members, pki, place) = (Members::default(), Pki::quick(), ("db".to_owned(), "ns".to_owned()));
         let secrets = pki.issue(&place).unwrap();
         let [first, second] = ["a", "b"].map(|name| {

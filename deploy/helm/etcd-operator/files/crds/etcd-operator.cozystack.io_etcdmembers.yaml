@@ -965,6 +965,27 @@ spec:
                             description: Name of the bucket.
                             minLength: 1
                             type: string
+                          caSecretRef:
+                            description: CAs in PEM that are trusted for the endpoint, beside the public ones.
+                            properties:
+                              key:
+                                description: Key in the Secret, such as ca.crt.
+                                minLength: 1
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                minLength: 1
+                                type: string
+                              optional:
+                                description: Must be false.
+                                type: boolean
+                            required:
+                            - key
+                            - name
+                            type: object
+                            x-kubernetes-validations:
+                            - message: caSecretRef cannot be optional
+                              rule: "!has(self.optional) || !self.optional"
                           credentialsSecretRef:
                             description: |-
                               Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
@@ -984,6 +1005,9 @@ spec:
                               Puts the bucket into the URL's path instead of its host name. MinIO and Ceph usually need this. Path style is always
                               used for an IP address, a Service, and a bucket name that is not valid in a host name.
                             type: boolean
+                          insecureSkipTLSVerify:
+                            description: Accepts any certificate of the endpoint. Whoever intercepts the connection can then read and replace backups.
+                            type: boolean
                           key:
                             description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                             type: string
@@ -995,6 +1019,9 @@ spec:
                         - credentialsSecretRef
                         - endpoint
                         type: object
+                        x-kubernetes-validations:
+                        - message: "s3 takes caSecretRef or insecureSkipTLSVerify: true, not both"
+                          rule: "!has(self.caSecretRef) || !has(self.insecureSkipTLSVerify) || !self.insecureSkipTLSVerify"
                       target:
                         description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
                         properties:
@@ -1070,7 +1097,7 @@ spec:
                       provisioning. Not used with medium Memory. For another class, members are replaced one at a time.
                     type: string
                   whenDeleted:
-                    description: What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
+                    description: What happens to the volumes when their EtcdCluster is deleted. They are retained, unless the operator has another default.
                     enum:
                     - Delete
                     - Retain
@@ -1198,7 +1225,7 @@ spec:
                 pattern: ^v?\d+\.\d+\.\d+$
                 type: string
                 x-kubernetes-validations:
-                - message: write a version of three numbers, such as 3.6.16
+                - message: write a version of three numbers, such as 3.6.18
                   rule: self.matches("^v?\\d+\\.\\d+\\.\\d+$")
             required:
             - clusterName

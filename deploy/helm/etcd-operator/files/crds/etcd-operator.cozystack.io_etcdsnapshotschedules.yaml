@@ -178,6 +178,27 @@ spec:
                         description: Name of the bucket.
                         minLength: 1
                         type: string
+                      caSecretRef:
+                        description: CAs in PEM that are trusted for the endpoint, beside the public ones.
+                        properties:
+                          key:
+                            description: Key in the Secret, such as ca.crt.
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            minLength: 1
+                            type: string
+                          optional:
+                            description: Must be false.
+                            type: boolean
+                        required:
+                        - key
+                        - name
+                        type: object
+                        x-kubernetes-validations:
+                        - message: caSecretRef cannot be optional
+                          rule: "!has(self.optional) || !self.optional"
                       credentialsSecretRef:
                         description: |-
                           Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
@@ -197,6 +218,9 @@ spec:
                           Puts the bucket into the URL's path instead of its host name. MinIO and Ceph usually need this. Path style is always
                           used for an IP address, a Service, and a bucket name that is not valid in a host name.
                         type: boolean
+                      insecureSkipTLSVerify:
+                        description: Accepts any certificate of the endpoint. Whoever intercepts the connection can then read and replace backups.
+                        type: boolean
                       key:
                         description: "For a destination: the key prefix, to which `/<snapshot>.db` is added. For a restore: the exact key."
                         type: string
@@ -208,6 +232,9 @@ spec:
                     - credentialsSecretRef
                     - endpoint
                     type: object
+                    x-kubernetes-validations:
+                    - message: "s3 takes caSecretRef or insecureSkipTLSVerify: true, not both"
+                      rule: "!has(self.caSecretRef) || !has(self.insecureSkipTLSVerify) || !self.insecureSkipTLSVerify"
                 type: object
                 x-kubernetes-validations:
                 - message: a snapshot location needs exactly one of s3, azure, gcs and pvc

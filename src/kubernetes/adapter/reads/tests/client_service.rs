@@ -50,6 +50,31 @@ async fn a_closed_service_selects_a_label_that_no_pod_has_until_it_is_opened() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_traffic_distribution_is_reported_and_holds_no_other_setting_back() {
+    let api = FakeApi::default();
+    let spec = json!({"version": "3.6.18", "clientService": {"annotations": {"a": "b"}}});
+    let mut cluster = object("EtcdCluster", "c", ["", ""], &spec);
+    cluster["metadata"]["annotations"] = json!({labels::TRAFFIC_DISTRIBUTION: "PreferSameNode"});
+    api.put("/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns/etcdclusters/c", cluster);
+    api.admit_with(Box::new(|_, _, object| match object["spec"]["trafficDistribution"].as_str() {
+        Some(value) => Err(format!("spec.trafficDistribution: Unsupported value: {value:?}")),
+        None => Ok(()),
+    }));
+    let (kubernetes, key) = over(&api).await;
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    for action in
+        [ClusterAction::Create(Owned::Service(ServiceKind::Client)), ClusterAction::ConfigureService]
+    {
+        assert_eq!(after(&kubernetes, &key, action).await.0, Outcome::Done);
+    }
+    assert_eq!(api.get(SERVICE).unwrap()["metadata"]["annotations"]["a"], "b");
+    let observed = observe(&kubernetes, &key);
+    let view = observed.cluster.present().unwrap();
+    assert!(!view.client_service_differs);
+    assert!(view.warnings.iter().any(|warning| warning.message.contains("trafficDistribution")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_that_the_watch_does_not_show_is_not_closed() {
     let (api, kubernetes, key) = world().await;
     let mut live = json!(client_service(&kubernetes.stored_cluster(&key).unwrap(), None).unwrap());

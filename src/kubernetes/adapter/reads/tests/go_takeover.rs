@@ -55,7 +55,7 @@ fn members_that_run_get_notes_and_keep_their_pods() {
 /// As etcd-migrate leaves a cluster of the API before this one.
 fn migrated() -> World {
     let list = include_str!("../../../../../tests/fixtures/migrated.yaml");
-    let mut list: Value = serde_yaml_ng::from_str(list).unwrap();
+    let mut list: Value = serde_saphyr::from_str(list).unwrap();
     let mut objects: Vec<Value> = serde_json::from_value(list["items"].take()).unwrap();
     objects.sort_by_key(|object| object["kind"] != "EtcdCluster");
     for object in &mut objects {

@@ -35,7 +35,7 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/
 /// The objects of a sample, and when they were read.
 fn load(sample: &str) -> (Vec<Value>, Time) {
     let text = fs::read_to_string(Path::new(FOLDER).join(sample).with_extension("yaml")).unwrap();
-    let mut list: Value = serde_yaml_ng::from_str(&text).unwrap();
+    let mut list: Value = serde_saphyr::from_str(&text).unwrap();
     let taken = from_api(&serde_json::from_value(list["takenAt"].take()).unwrap());
     (serde_json::from_value(list["items"].take()).unwrap(), taken)
 }

@@ -44,7 +44,7 @@ fn changes() -> Vec<Change> {
         change("replace", Request::Replace, "member-add:after", [3, 3], 0),
         // One member has its new Pod, one is evicted, and one still has its old Pod.
         change("roll", Request::Edit(json!({"options": {"maxWals": 4}})), "evict-pod:after@2", [3, 3], 1),
-        change("upgrade", Request::Edit(json!({"version": "3.7.3"})), "evict-pod:after@2", [3, 3], 1),
+        change("upgrade", Request::Edit(json!({"version": "3.7.5"})), "evict-pod:after@2", [3, 3], 1),
         change("defrag", Request::Defragment, "defragment:after", [2, 2], 0),
         change("peer-tls", Request::PeerTls, "member-update:after", [3, 3], 3),
         // A shrink ends with one rolling restart that lowers the quota.
@@ -58,7 +58,7 @@ async fn begin(release: &Release, scene: &mut Scene, change: &Change) -> (Restar
     let mut writer = None;
     if before > 0 {
         release.start(scene, "").await;
-        scene.create(&spec::to_upgrade("db", before.into(), "3.6.16")).await;
+        scene.create(&spec::to_upgrade("db", before.into(), "3.6.18")).await;
         rests(scene, "db", before.into()).await;
         writer = Some(Writer::start(scene, "db").await);
     }

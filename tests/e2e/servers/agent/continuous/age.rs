@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -15,8 +16,8 @@ use crate::agent::{
 const CHAIN: &str = "20200101T000000.000Z-t";
 
 /// The end of this segment.
-fn time(number: u64) -> chrono::DateTime<chrono::Utc> {
-    chrono::DateTime::from_timestamp(1_577_836_800 + 5 * number.cast_signed(), 0).unwrap()
+fn time(number: u64) -> Timestamp {
+    Timestamp::from_second(1_577_836_800 + 5 * number.cast_signed()).unwrap()
 }
 
 /// The answer for a chain of an idle cluster, as the first release with segments wrote it.
@@ -31,7 +32,7 @@ fn answer(head: &str, id: &Value, segments: u64) -> Option<(u16, Vec<u8>)> {
         let object = |n| {
             format!(
                 "<Contents><Key>{folder}{n:012}</Key><Size>1</Size><LastModified>{}</LastModified></Contents>",
-                time(n).to_rfc3339()
+                time(n)
             )
         };
         let mut listing: String = (from..segments).take(1_000).map(object).collect();
@@ -43,7 +44,7 @@ fn answer(head: &str, id: &Value, segments: u64) -> Option<(u16, Vec<u8>)> {
         return Some((200, format!("<ListBucketResult>{listing}</ListBucketResult>").into()));
     }
     let number = after("/backups/").filter(|number| *number < segments)?;
-    let marks = [number.saturating_sub(1), number].map(|n| (time(n).timestamp_millis(), 1));
+    let marks = [number.saturating_sub(1), number].map(|n| (time(n).as_millisecond(), 1));
     let header = json!({"chain": CHAIN, "number": number, "previous": "", "cluster": "ns/db", "clusterID": id, "recovery": 0,
         "after": 1, "last": 1, "marks": marks, "bytes": 0, "encrypted": false});
     let file = format!("etcd-segment v1\n{header}\n");
@@ -81,7 +82,7 @@ async fn requests(segments: u64) -> [usize; 5] {
             .join(format!("catalog/markers-v1/{CHAIN}/{}", 999_999_999_999 - segments / 500 * 500))
             .exists()
     );
-    restores(&with(place.clone(), "RESTORE_TARGET", &time(segments / 3).to_rfc3339())).unwrap();
+    restores(&with(place.clone(), "RESTORE_TARGET", &time(segments / 3).to_string())).unwrap();
     let restore = until("GET /backups/prod/0.db ");
     let mut plugin = Command::new(program("kubectl-etcd"));
     plugin.args([
@@ -90,12 +91,12 @@ async fn requests(segments: u64) -> [usize; 5] {
         "--endpoint",
         &front.url,
         "--since",
-        &time(segments - 120).to_rfc3339(),
+        &time(segments - 120).to_string(),
     ]);
     let output = plugin.env_clear().envs(place.clone()).output().await.unwrap();
     assert!(output.status.success(), "{output:?}");
     let history = front.seen().len();
-    let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "1"), ("KEEP_FROM_TIME", &time(10).to_rfc3339())];
+    let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "1"), ("KEEP_FROM_TIME", &time(10).to_string())];
     assert!(delete(&changed(place.clone(), &keep), "0", "0", "").unwrap().contains("and 10 segments"));
     [unmarked, marked, restore, history, until("DELETE /backups/prod/segments")]
 }

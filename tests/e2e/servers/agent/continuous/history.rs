@@ -46,6 +46,19 @@ async fn writes_that_the_backup_lacks_are_a_gap_in_every_format_and_yaml_keeps_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn it_shows_a_value_that_is_nested_100_000_deep() {
+    let store = Store::start(false).await;
+    let (server, mut recorder) = begin(&packed_for(store.at("prod"), &["old"])).await;
+    let deep = "[".repeat(100_000) + &"]".repeat(100_000);
+    put(&server, "deep", &format!(r#"{{"deletionTimestamp":{deep}}}"#)).await;
+    server.raw().await.delete("deep", None).await.unwrap();
+    recorder.reaches(3).await;
+    for format in ["", "-o json", "-o yaml"] {
+        assert!(history(&store, format!("--values {format}").trim()).unwrap().contains("[[[["), "{format}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn it_shows_each_write_and_its_undo_after_a_compaction_and_a_lost_segment_as_a_gap() {
     let store = Store::start(false).await;
     let (server, mut recorder) = begin(&packed_for(store.at("prod"), &["old"])).await;

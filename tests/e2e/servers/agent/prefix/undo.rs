@@ -106,6 +106,20 @@ async fn each_key_that_returns_changes_or_goes_has_a_revision_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_is_nested_100_000_deep_returns_whole() {
+    let etcd = Shared::start("3.6", &[]).await;
+    let deep = "[".repeat(100_000) + &"]".repeat(100_000);
+    let value = format!(r#"{{"spec":{deep},"metadata":{{"deletionTimestamp":"2027-01-01T00:00:00Z"}}}}"#);
+    etcd.put("/a/deep", value).await;
+    etcd.save_whole("whole");
+    let saved = etcd.under("/a/").await;
+    etcd.delete("/a/deep").await;
+    let changes = etcd.restore("r", "/a/", &[REPLACE, SNAPSHOT]).unwrap()["changes"].clone();
+    assert!(etcd.under("/a/").await == saved);
+    assert_eq!((&changes["returned"], &changes["terminating"]), (&json!(1), &json!(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_has_returned_and_was_deleted_again_does_not_return_twice() {
     let etcd = Shared::with_small_requests().await;
     etcd.interrupt("r", "/b/", &[KEEP]).await;

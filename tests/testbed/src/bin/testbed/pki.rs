@@ -72,7 +72,8 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "testbed");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().context("making the authority's key")?;
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).context("making the authority's key")?;
         let certificate = params.self_signed(&key).context("making the authority")?;
         let authority = Authority {
             certificate,
@@ -86,7 +87,8 @@ impl Authority {
 
     /// Service account tokens are signed with a key of their own.
     fn service_account_key(&self) -> Result<()> {
-        let key = KeyPair::generate().context("making the service account key")?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .context("making the service account key")?;
         self.store("sa.key", &key.serialize_pem())?;
         self.store("sa.pub", &key.public_key_pem())
     }
@@ -116,7 +118,7 @@ impl Authority {
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![usage];
-        let key = KeyPair::generate().context(&doing)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).context(&doing)?;
         let certificate = params.signed_by(&key, &self.issuer).context(&doing)?.pem();
         let key = key.serialize_pem();
         self.store(&format!("{file}.crt"), &certificate)?;

@@ -315,9 +315,9 @@ impl Supervisor {
 
 /// Creates what the components and the tests count on.
 async fn bootstrap(client: &Client) -> Result<()> {
-    use serde::Deserialize;
-    for document in serde_yaml_ng::Deserializer::from_str(include_str!("../../../etc/bootstrap.yaml")) {
-        let object = serde_json::Value::deserialize(document).context("reading bootstrap.yaml")?;
+    let objects =
+        serde_saphyr::from_multiple::<serde_json::Value>(include_str!("../../../etc/bootstrap.yaml"));
+    for object in objects.context("reading bootstrap.yaml")? {
         let kind = object["kind"].as_str().unwrap_or_default();
         match kind {
             "ClusterRole" => create::<k8s_openapi::api::rbac::v1::ClusterRole>(client, object).await?,
