@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const RETIRED_KEY: &[&str] = &["KMS.Disabled", "KMS.KMSInvalidState", "KMS.NotFound"];
 
 /// How webpki and our own verifier refuse a certificate of another CA.
-const UNKNOWN_CA: [&str; 3] = ["UnknownIssuer", "CaUsedAsEndEntity", "an unknown CA"];
+const UNKNOWN_CA: [&str; 4] = ["UnknownIssuer", "CaUsedAsEndEntity", "an unknown CA", "is self-signed"];
 
 /// What stores answer about the state of an object, and what that means. The status code alone would blame the credentials.
 const STATES: [(&[&str], &str); 3] = [

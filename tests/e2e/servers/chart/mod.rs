@@ -15,7 +15,7 @@ use etcd_operator_api::{labels, names::METRICS_PORT};
 use etcd_operator_test_support::ROOT;
 use k8s_openapi::api::{
     apps::v1::Deployment,
-    core::v1::{ConfigMap, Namespace, PodSpec, Service, ServiceAccount},
+    core::v1::{ConfigMap, Namespace, PodSpec, Secret, Service, ServiceAccount},
     rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding},
 };
 use serde_json::{Value, json};
@@ -262,6 +262,7 @@ fn with_everything_on_each_object_is_one_that_the_api_knows() {
             "Namespace" => drop(typed::<Namespace>(&what, object)),
             "Role" => drop(typed::<Role>(&what, object)),
             "RoleBinding" => drop(typed::<RoleBinding>(&what, object)),
+            "Secret" => drop(typed::<Secret>(&what, object)),
             "Service" => drop(typed::<Service>(&what, object)),
             "ServiceAccount" => drop(typed::<ServiceAccount>(&what, object)),
             "ServiceMonitor" | "PodMonitor" | "PrometheusRule" => {
@@ -448,7 +449,9 @@ fn an_overridden_name_reaches_every_object_and_what_refers_to_it() {
                 get(&rendered, "ValidatingAdmissionPolicy", object["spec"]["policyName"].as_str().unwrap());
             } else if let Some(role) = kind.strip_suffix("Binding") {
                 get(&rendered, role, object["roleRef"]["name"].as_str().unwrap());
-                assert_eq!(object["subjects"][0]["name"], full, "{key}: {kind} {name}");
+                let account = name.strip_suffix("-token").unwrap_or(full);
+                assert_eq!(object["subjects"][0]["name"], account, "{key}: {kind} {name}");
+                get(&rendered, "ServiceAccount", account);
             }
         }
         get(&rendered, "ServiceAccount", full);

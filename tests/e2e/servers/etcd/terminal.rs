@@ -98,8 +98,9 @@ struct World {
 fn load(sample: &str) -> Vec<Value> {
     let text = fs::read_to_string(format!("{ROOT}/tests/fixtures/stored/{sample}.yaml")).unwrap();
     let day = (Timestamp::now() - Duration::from_secs(3 * 86_400)).strftime("%FT").to_string();
+    let text = text.replace("2027-01-05T", &day).replace("tenant", "ns");
     let mut list: Value =
-        serde_saphyr::from_str(&text.replace("2027-01-05T", &day).replace("tenant", "ns")).unwrap();
+        serde_saphyr::from_str(&text.replace("3.6.16", etcd_operator_e2e::VERSION)).unwrap();
     serde_json::from_value(list["items"].take()).unwrap()
 }
 
