@@ -83,7 +83,8 @@ async fn the_chart_takes_over_upgrades_and_goes_and_the_clusters_stay() {
     let image = ["--set=image.repository=etcd-operator", "--set=image.tag=dev"];
     let chart = ["etcd-operator", "deploy/helm/etcd-operator"];
     helm(&scene, &["install", chart[0], &former_chart(), "--create-namespace"]).await;
-    let page = commands(include_str!("../../../../docs/go-operator.md"));
+    let page =
+        commands(include_str!("../../../../docs/go-operator.md").split_once("## On Cozystack").unwrap().0);
     let (to_this_chart, for_the_image_alone) = page.split_first().unwrap();
     sh(&scene, &for_the_image_alone.join("\n")).await;
     scene.cluster("db", 1).await;
