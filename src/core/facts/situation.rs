@@ -107,9 +107,10 @@ impl MemberFacts {
         self.state >= MemberState::Stalled && !self.probe.serves()
     }
 
-    /// Whether it keeps its Pod, because the next one would be refused.
+    /// Whether it keeps its Pod, because the next one would be refused. A member that serves and has no permit repeats no dry run.
     pub(crate) fn keeps_its_pod(&self) -> bool {
-        self.dry_run.as_ref().is_some_and(|last| last.refusal.is_some())
+        let needs_next_pod = self.member.permit.is_some() || !self.probe.serves();
+        needs_next_pod && self.dry_run.as_ref().is_some_and(|last| last.refusal.is_some())
     }
 
     /// Whether the API server refuses one of its objects, or would refuse its next Pod.

@@ -175,8 +175,12 @@ impl Compactor {
                 let measured = sample.in_use.checked_sub(last.in_use);
                 let measured = measured.filter(|_| shows_growth && last.member == sample.member);
                 let millis = u64::try_from(now.since(last.at).as_millis()).unwrap_or(u64::MAX);
-                // A sample between two commits shows no growth.
-                let recent = if millis < 1_000 { self.rate / 2 } else { 0 };
+                // A sample between two commits shows no growth. etcd commits every 100 ms.
+                let recent = match millis {
+                    0..100 => self.rate,
+                    100..1_000 => self.rate / 2,
+                    _ => 0,
+                };
                 let revisions = sample.revision.saturating_sub(last.revision);
                 // A compaction hides the rate of the writes beside it.
                 if shows_growth || revisions == 0 {

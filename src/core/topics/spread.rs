@@ -124,7 +124,16 @@ fn follow(s: &ClusterSituation, mut attempt: VoterMove) -> Option<VoterMove> {
     }
     if is_back || (crowding::awaits_successor(s, m) && s.waiting.iter().any(|m| is_useless_for_move(s, m))) {
         let backoff = PATIENCE.saturating_mul(2_u32.saturating_pow(attempt.failures)).min(MAX_BACKOFF);
-        attempt.tried.append(&mut attempt.offered);
+        let began = new_pod.filter(|_| is_back).map(|pod| pod.created);
+        let began = began.or_else(|| s.waiting.iter().map(|successor| successor.member.created).min());
+        // The scheduler may have preferred the node of a voter that had no Pod just then. That says nothing about the free nodes.
+        let is_younger = |other: &MemberFacts| {
+            other.member.uid != m.member.uid && other.pod.present().map(|pod| pod.created) >= began
+        };
+        let offered = std::mem::take(&mut attempt.offered);
+        if !s.members.iter().any(is_younger) {
+            attempt.tried.extend(offered);
+        }
         attempt.failures = attempt.failures.saturating_add(1);
         (attempt.voter, attempt.retry_after) = (None, Some(Time((s.now + backoff).0 / 1_000 * 1_000)));
         return Some(attempt);

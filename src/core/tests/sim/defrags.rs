@@ -11,7 +11,7 @@ use std::{ops::Range, time::Duration};
 use etcd_operator_core::{
     endpoint::endpoints,
     etcd::{EtcdFailure, MemberList},
-    guard::{Answer, Defragmentation, GRANT_TTL, GuardReport, Request},
+    guard::{Answer, Defragmentation, GRANT_TTL, GuardReport, MemberOutcome, Request},
     ids::{MemberId, Uid},
     kinds::defrag::{DefragAction, DefragQueue, DefragView, Phase, Progress, Rule},
     reconcile::DefragReconciler,
@@ -69,6 +69,8 @@ pub(crate) struct Maintenance {
     compaction: super::history::Compaction,
     /// The EtcdDefrag of the supervisor's last request to the guard.
     asked_for: Option<Uid>,
+    /// Whether the operator's own last defragmentation has failed. The remaining voters have their turn after a backoff.
+    pub(crate) backs_off: bool,
     /// What the guard awaits the end of, and whether the connection breaks first.
     awaited: Option<(Defragmentation<M>, bool)>,
 }
@@ -79,6 +81,9 @@ impl Maintenance {
     }
 
     pub(crate) fn on_answer(&mut self, request: Request<M>, answer: Answer, now: Time) {
+        if let (Answer::Defragmented(outcome), None) = (&answer, &self.asked_for) {
+            self.backs_off = matches!(outcome, MemberOutcome::Failed { .. });
+        }
         self.reconciler.on_answer((request.name, self.asked_for.clone()), &request.change, answer, now);
     }
 }

@@ -616,8 +616,8 @@ fn a_drain_follows_a_transfer_for_a_dead_link() {
 mod slow {
     use super::*;
     use crate::sim::{
-        disasters::DISASTERS, fences::FENCES, history::HISTORY, nodes::NODES, outages::OUTAGES,
-        rotations::ROTATIONS, slow::SLOW, tls_transitions,
+        defrags::DEFRAGS, disasters::DISASTERS, fences::FENCES, history::HISTORY, nodes::NODES,
+        outages::OUTAGES, rotations::ROTATIONS, slow::SLOW, tls_transitions,
     };
 
     #[test]
@@ -635,14 +635,17 @@ mod slow {
         let slow = [
             89, 249, 273, 383, 573, 647, 675, 1_125, 2_843, 2_927, 2_985, 4_059, 4_473, 4_925, 5_721, 6_851,
             6_879, 7_811, 8_159, 9_782, 10_515, 12_873, 12_887, 14_105, 15_371, 15_407, 15_695, 16_463,
-            16_706, 16_771, 17_594, 17_759, 18_183, 18_859,
+            16_706, 16_771, 17_594, 17_759, 18_183, 18_859, 20_555,
         ]
         .map(|offset| SLOW.start + offset);
-        let history = [551, 946, 1_031, 1_928, 2_830, 2_864, 11_319].map(|offset| HISTORY.start + offset);
+        let history =
+            [551, 946, 1_031, 1_928, 2_830, 2_864, 11_319, 12_407].map(|offset| HISTORY.start + offset);
         let others = [
+            DEFRAGS.start + 16_691,
             DISASTERS.start + 17_881,
             FENCES.start + 11_549,
             NODES.start + 1_247,
+            NODES.start + 10_546,
             ROTATIONS.start + 4_353,
             ROTATIONS.start + 8_453,
             tls_transitions::FIRST + 203,

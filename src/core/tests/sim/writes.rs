@@ -252,7 +252,7 @@ impl Server {
                 let view = PodView {
                     uid,
                     ours: true,
-                    created: if source.is_some() { now } else { Time(0) },
+                    created: now,
                     deleting: false,
                     ended: false,
                     ip: None,
