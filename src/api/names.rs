@@ -411,12 +411,19 @@ pub fn client_url(scheme: Scheme, member: &str, service: &str, namespace: &str) 
 /// Whether this is a DNS subdomain, as the name of every namespace and of every kind that we read must be.
 #[must_use]
 pub fn is_subdomain(name: &str) -> bool {
-    let is_label = |label: &str| {
-        label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-            && !label.is_empty()
-            && label.trim_matches('-') == label
-    };
-    name.len() <= 253 && name.split('.').all(is_label)
+    name.len() <= 253 && name.split('.').all(has_label_syntax)
+}
+
+/// Whether this is a DNS label.
+#[must_use]
+pub fn is_dns_label(name: &str) -> bool {
+    name.len() <= 63 && has_label_syntax(name)
+}
+
+fn has_label_syntax(label: &str) -> bool {
+    label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        && !label.is_empty()
+        && label.trim_matches('-') == label
 }
 
 #[cfg(test)]

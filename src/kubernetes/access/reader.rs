@@ -56,7 +56,7 @@ impl Reader {
     /// # Errors
     /// If the API server did not answer, refused, or holds an object that does not decode or is too large.
     pub async fn get<K: Stored>(&self, namespace: &str, name: &str) -> Result<Option<K>, ApiFailure> {
-        if !names::is_subdomain(name) {
+        if ![namespace, name].into_iter().all(names::is_subdomain) {
             return Ok(None);
         }
         let api: Api<Decoded<K>> = Api::namespaced(self.client.clone(), namespace);
@@ -308,6 +308,7 @@ mod tests {
             &long,
         ] {
             assert_eq!(reader.get::<EtcdCluster>("ns", bad).await, Ok(None), "{bad:?}");
+            assert_eq!(reader.get::<Pod>(bad, "a").await, Ok(None), "{bad:?}");
             assert_eq!(reader.list_members("ns", bad, &"u".into(), &[]).await, Ok(Vec::new()), "{bad:?}");
         }
         assert_eq!(reader.get::<EtcdCluster>("ns", "").await, Ok(None));

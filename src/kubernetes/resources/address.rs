@@ -26,17 +26,9 @@ pub(crate) fn service(member: &EtcdMember) -> String {
     let annotations = member.metadata.annotations.as_ref();
     annotations
         .and_then(|a| a.get(labels::HEADLESS_SERVICE_NAME))
-        .filter(|name| is_dns_label(name))
+        .filter(|name| names::is_dns_label(name))
         .cloned()
         .unwrap_or_else(|| names::headless_service(&member.spec.cluster_name))
-}
-
-fn is_dns_label(name: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-    (1..=63).contains(&name.len())
-        && name.bytes().all(plain)
-        && !name.starts_with('-')
-        && !name.ends_with('-')
 }
 
 /// The directory inside the volume that holds the member's data. `None` means the root. The status records the directory
@@ -155,7 +147,7 @@ pub fn peer_url(member: &EtcdMember) -> String {
 fn peer_host(member: &EtcdMember) -> Option<&str> {
     let host = member.metadata.annotations.as_ref()?.get(labels::PEER_HOST)?;
     let is_own = host.split('.').zip(dns_name(member).split('.')).all(|(has, wants)| has == wants);
-    (is_own && host.contains('.') && host.split('.').all(is_dns_label)).then_some(host.as_str())
+    (is_own && host.contains('.') && host.split('.').all(names::is_dns_label)).then_some(host.as_str())
 }
 
 /// The cluster ID that etcd computes when this member forms a cluster alone (`--initial-cluster-state=new` with

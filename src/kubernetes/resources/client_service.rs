@@ -64,8 +64,11 @@ struct Applied {
 
 impl Applied {
     fn wanted(cluster: &EtcdCluster) -> Self {
-        let mut settings = cluster.spec.client_service.clone().unwrap_or_default();
         let annotated = annotated_distribution(cluster).filter(|value| TRAFFIC_DISTRIBUTIONS.contains(value));
+        if cluster.spec.client_service.is_none() && annotated.is_none() {
+            return Self::default();
+        }
+        let mut settings = cluster.spec.client_service.clone().unwrap_or_default();
         settings.traffic_distribution = settings.traffic_distribution.or(annotated.map(str::to_owned));
         let all = json!(settings);
         let own = settings.annotations.iter().filter(|(key, _)| !labels::is_reserved(key));

@@ -365,3 +365,19 @@ fn a_restore_into_a_new_cluster_sets_the_password_of_root() {
         assert!(pod.contains("RESTORE_ROOT_PASSWORD"), "{pod}");
     }
 }
+
+#[test]
+fn a_sample_restore_uses_the_current_secrets_of_its_schedule_for_the_same_location() {
+    let task = |bucket: &str, secret: &str| {
+        let s3 = json!({"endpoint": "https://s3.example", "bucket": bucket,
+            "credentialsSecretRef": {"name": secret}, "caSecretRef": {"name": secret, "key": "ca.crt"}});
+        json!({"clusterRef": {"name": "db"}, "schedule": "@daily", "destination": {"s3": s3}})
+    };
+    let (snapshot, cluster) = (object(task("one", "former-access")), cluster(json!({})));
+    for (bucket, is_current) in [("one", true), ("other", false)] {
+        let schedule = object(task(bucket, "current-access"));
+        let pod = sample::verification_pod(&schedule, &snapshot, None, &cluster, &settings()).unwrap();
+        let uses = ["current-access", "former-access"].map(|secret| json!(pod).to_string().contains(secret));
+        assert_eq!(uses, [is_current, !is_current], "{bucket}");
+    }
+}
