@@ -63,13 +63,11 @@ impl Store {
             .with_disable_bulk_delete(true)
             // With this, object_store takes the endpoint as it is. In a `Path` it would refuse or drop empty segments.
             .with_virtual_hosted_style_request(true);
-        let trust = read_trust(settings)?;
-        let (client, provider) = client::build_trusting(settings, &target.endpoint, &SERVICE, &trust)?;
-        let for_credentials = match trust {
-            Trust::Cas(own) if own.is_empty() => client.clone(),
-            // With a proxy and a CA of their own, the author of a spec could otherwise read the token that is sent to STS.
-            _ => client::build(settings, &target.endpoint, &SERVICE)?.0,
-        };
+        let (client, provider) =
+            client::build_trusting(settings, &target.endpoint, &SERVICE, &read_trust(settings)?)?;
+        // With a proxy and a CA of their own, the author of a spec could otherwise read the token that is sent to STS.
+        // And a status from STS must not be taken for the store's.
+        let (for_credentials, _) = client::build(settings, &target.endpoint, &SERVICE)?;
         let store = builder.clone().with_http_connector(Connector(for_credentials)).build();
         let credentials =
             store.map_err(|error| unusable(target.endpoint.as_str(), &error))?.credentials().clone();

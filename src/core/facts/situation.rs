@@ -107,10 +107,9 @@ impl MemberFacts {
         self.state >= MemberState::Stalled && !self.probe.serves()
     }
 
-    /// Whether it keeps its Pod, because the next one would be refused. A member that serves and has no permit repeats no dry run.
+    /// Whether it keeps its Pod, because the next one would be refused.
     pub(crate) fn keeps_its_pod(&self) -> bool {
-        let needs_next_pod = self.member.permit.is_some() || !self.probe.serves();
-        needs_next_pod && self.dry_run.as_ref().is_some_and(|last| last.refusal.is_some())
+        self.dry_run.as_ref().is_some_and(|last| last.refusal.is_some())
     }
 
     /// Whether the API server refuses one of its objects, or would refuse its next Pod.
@@ -558,9 +557,17 @@ pub struct DryRun {
 }
 
 impl DryRun {
+    /// How long the result counts. Policies and ResourceQuotas change, and are not watched.
+    pub(crate) const TTL: Duration = Duration::from_secs(10);
+
     /// The answer at this time.
     pub fn new(at: Time, refusal: Option<String>) -> Self {
         Self { at, since: at, refusal }
+    }
+
+    /// Whether the member may still be repeating the dry run.
+    pub(crate) fn is_repeated(&self, now: Time) -> bool {
+        now.since(self.at) < 3 * Self::TTL
     }
 }
 

@@ -142,6 +142,14 @@ impl MemberMemory {
         *last = Some((pod, generation, DryRun { since, ..result }));
     }
 
+    /// Drops the refusal of a dry run that the member no longer repeats. Returns whether it had one.
+    pub(crate) fn expire_dry_run(&mut self, now: Time) -> bool {
+        self.attempts
+            .dry_run
+            .take_if(|(_, _, last)| last.refusal.is_some() && !last.is_repeated(now))
+            .is_some()
+    }
+
     /// Records the API server's error while it keeps refusing an object of the member, and any other lasting failure of a write,
     /// which is only reported. Returns whether either changed.
     pub fn set_refusals(&mut self, refused: Option<&str>, failing_write: Option<String>) -> bool {

@@ -206,6 +206,9 @@ impl MemberReconciler {
         if self.memory.observe(&s.facts.member, s.facts.pod.present()) {
             self.writes.backoff.start_over();
         }
+        if s.facts.member.permit.is_none() {
+            self.has_news |= self.memory.expire_dry_run(now);
+        }
         if !self.writes.is_in_flight() {
             self.has_news |= self.memory.set_role(s.recovery);
         }

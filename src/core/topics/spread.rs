@@ -112,6 +112,15 @@ fn is_useless_for_move(s: &ClusterSituation, m: &MemberFacts) -> bool {
     m.member.stays() && (shares_node || is_late)
 }
 
+/// Whether this member's new Pod is beside a voter that may have had no Pod when it was scheduled. The scheduler then took that node
+/// for a free one, so the attempt says nothing about the others.
+fn took_vacated_node(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let Some(own) = m.pod.present().filter(|pod| pod.node.is_some()) else { return false };
+    let since = if m.member.waiting { m.member.created } else { own.created };
+    let mut pods = s.members.iter().filter_map(|other| other.pod.present());
+    pods.any(|pod| pod.uid != own.uid && pod.node == own.node && pod.created >= since)
+}
+
 /// The record after this attempt has gone on, failed or lost its purpose. None if it has succeeded.
 fn follow(s: &ClusterSituation, mut attempt: VoterMove) -> Option<VoterMove> {
     let (name, pod_uid) = attempt.voter.as_ref()?;
@@ -124,14 +133,9 @@ fn follow(s: &ClusterSituation, mut attempt: VoterMove) -> Option<VoterMove> {
     }
     if is_back || (crowding::awaits_successor(s, m) && s.waiting.iter().any(|m| is_useless_for_move(s, m))) {
         let backoff = PATIENCE.saturating_mul(2_u32.saturating_pow(attempt.failures)).min(MAX_BACKOFF);
-        let began = new_pod.filter(|_| is_back).map(|pod| pod.created);
-        let began = began.or_else(|| s.waiting.iter().map(|successor| successor.member.created).min());
-        // The scheduler may have preferred the node of a voter that had no Pod just then. That says nothing about the free nodes.
-        let is_younger = |other: &MemberFacts| {
-            other.member.uid != m.member.uid && other.pod.present().map(|pod| pod.created) >= began
-        };
+        let placed = if is_back { Some(m) } else { s.waiting.first() };
         let offered = std::mem::take(&mut attempt.offered);
-        if !s.members.iter().any(is_younger) {
+        if !placed.is_some_and(|placed| took_vacated_node(s, placed)) {
             attempt.tried.extend(offered);
         }
         attempt.failures = attempt.failures.saturating_add(1);

@@ -289,13 +289,15 @@ fn a_voter_that_leaves_a_shared_node_stays_under_the_pdb_until_it_is_removed() {
 }
 
 #[test]
-fn a_successor_that_took_the_node_of_an_absent_voter_has_tried_no_free_node() {
-    let mut s = healthy(3);
-    place(&mut s, "aab", "c", "");
-    assert_eq!(moves(&mut s, 0), None);
-    pod_of(&mut s.members[2]).created = s.now;
-    add_successor(&mut s, Some('b'));
-    assert_eq!(deleted(&s), Some("m9".into()));
-    s.waiting.clear();
-    assert_eq!((moves(&mut s, 300), decide(&s)), (None, ClusterDecision::Act(ClusterAction::PrepareMember)));
+fn only_a_successor_that_took_the_node_of_an_absent_voter_has_tried_no_free_node() {
+    for (node, is_repeated) in [('b', true), ('a', false)] {
+        let mut s = healthy(3);
+        place(&mut s, "aab", "c", "");
+        pod_of(&mut s.members[2]).created = s.now;
+        add_successor(&mut s, Some(node));
+        assert_eq!(deleted(&s), Some("m9".into()));
+        s.waiting.clear();
+        assert_eq!(moves(&mut s, 300), None);
+        assert_eq!(decide(&s) == ClusterDecision::Act(ClusterAction::PrepareMember), is_repeated, "{node}");
+    }
 }

@@ -69,8 +69,8 @@ pub(crate) struct Maintenance {
     compaction: super::history::Compaction,
     /// The EtcdDefrag of the supervisor's last request to the guard.
     asked_for: Option<Uid>,
-    /// Whether the operator's own last defragmentation has failed. The remaining voters have their turn after a backoff.
-    pub(crate) backs_off: bool,
+    /// When the operator's own last defragmentation has failed, and how long the remaining voters then wait for their turn.
+    pub(crate) backoff: Option<(Time, Duration)>,
     /// What the guard awaits the end of, and whether the connection breaks first.
     awaited: Option<(Defragmentation<M>, bool)>,
 }
@@ -82,7 +82,8 @@ impl Maintenance {
 
     pub(crate) fn on_answer(&mut self, request: Request<M>, answer: Answer, now: Time) {
         if let (Answer::Defragmented(outcome), None) = (&answer, &self.asked_for) {
-            self.backs_off = matches!(outcome, MemberOutcome::Failed { .. });
+            let backoff = self.backoff.map_or(Duration::from_secs(600), |(_, last)| last * 2);
+            self.backoff = matches!(outcome, MemberOutcome::Failed { .. }).then_some((now, backoff));
         }
         self.reconciler.on_answer((request.name, self.asked_for.clone()), &request.change, answer, now);
     }

@@ -509,8 +509,7 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         // The backoff after a failed defragmentation starts at ten minutes. To a request, an hour without a reconcile would
         // mean that no operator runs.
         let is_requested = has_pending_request(w);
-        let backs_off = w.operator.as_ref().is_some_and(|op| op.maintenance.backs_off);
-        let long = if (w.has_alarm() || backs_off) && !is_requested { 3_600_000 } else { 60_000 };
+        let long = if w.has_alarm() && !is_requested { 3_600_000 } else { 60_000 };
         w.pass(if idle > 7 && idle % 3 == 0 { long } else { 1_500 });
         if on_their_way(w) < sent {
             // What was sent long ago has landed just now, and nobody has seen it yet.
@@ -546,7 +545,13 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
             w.pass(120_000);
             continue;
         }
-        if idle > 28 || (idle > 3 && rests() && !backs_off) {
+        if idle > 28 || (idle > 3 && rests()) {
+            let backoff = w.operator.as_ref().and_then(|op| op.maintenance.backoff);
+            if let Some(end) = backoff.map(|(failed, length)| failed + length).filter(|end| w.now < *end) {
+                w.pass(end.0 - w.now.0);
+                idle = 0;
+                continue;
+            }
             let unfinished = w.unfinished();
             if let (Some(what), true) = (&unfinished, must) {
                 let status = w.operator.as_mut().and_then(|op| op.status(w.now));

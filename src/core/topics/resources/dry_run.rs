@@ -1,19 +1,14 @@
 //! A Pod that the quorum needs is restarted only after a dry run of the next Pod. No rollback would help if the API server
 //! admitted no Pod at all.
 
-use std::time::Duration;
-
 use super::pod::join_instruction;
 use crate::{
     action::{MemberAction, MemberDecision},
     ids::MemberName,
     reason::Reason,
     running::is_up_to_date,
-    situation::{ClusterSituation, MemberFacts, MemberSituation},
+    situation::{ClusterSituation, DryRun, MemberFacts, MemberSituation},
 };
-
-/// How long the result of a dry run counts. Policies and ResourceQuotas change, and are not watched.
-const TTL: Duration = Duration::from_secs(10);
 
 /// Whether the quorum may depend on this member's next Pod.
 pub fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
@@ -34,10 +29,11 @@ pub fn failing_pods_to_go(s: &ClusterSituation, m: &MemberFacts) -> Vec<MemberNa
 /// The dry run, or the wait after a refusal. None if the Pod may be restarted.
 pub(crate) fn holds(s: &MemberSituation) -> Option<MemberDecision> {
     let pod = s.facts.pod.present().filter(|_| s.needs_dry_run)?;
-    match s.facts.dry_run.as_ref().filter(|last| s.now.since(last.at) < TTL) {
-        Some(last) => {
-            last.refusal.as_ref().map(|_| MemberDecision::Wait { reason: Reason::ObjectRefused, again: TTL })
-        }
+    match s.facts.dry_run.as_ref().filter(|last| s.now.since(last.at) < DryRun::TTL) {
+        Some(last) => last
+            .refusal
+            .as_ref()
+            .map(|_| MemberDecision::Wait { reason: Reason::ObjectRefused, again: DryRun::TTL }),
         None => Some(MemberDecision::Act(MemberAction::DryRunPod {
             pod_uid: pod.uid.clone(),
             generation: s.facts.member.pod_generation,
@@ -49,7 +45,7 @@ pub(crate) fn holds(s: &MemberSituation) -> Option<MemberDecision> {
 
 /// The refusal that holds a member's restart back. It ends when the member no longer repeats the dry run.
 pub(crate) fn message(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
-    let refusal = m.dry_run.as_ref().filter(|last| s.now.since(last.at) < 3 * TTL)?.refusal.as_ref()?;
+    let refusal = m.dry_run.as_ref().filter(|last| last.is_repeated(s.now))?.refusal.as_ref()?;
     Some(format!(
         "member {} is not restarted, because the quorum needs it and its next Pod would be refused: {refusal}",
         m.member.name
