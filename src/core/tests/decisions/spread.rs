@@ -60,7 +60,7 @@ fn moves(s: &mut ClusterSituation, seconds: u64) -> Option<usize> {
 /// The member has a new Pod, and serves.
 fn comes_back(s: &mut ClusterSituation, n: usize) {
     let pod = pod_of(&mut s.members[n]);
-    pod.uid = format!("{}+", pod.uid).into();
+    (pod.uid, pod.created) = (format!("{}+", pod.uid).into(), s.now);
     record(s);
 }
 
