@@ -53,7 +53,7 @@ spec:
       securityContext: {runAsUser: 65532}
       containers:
         - name: kube-apiserver
-          image: registry.k8s.io/kube-apiserver:v1.36.3
+          image: registry.k8s.io/kube-apiserver:v1.38.0
           command:
             - kube-apiserver
             - --etcd-servers=$(ENDPOINTS)
