@@ -64,9 +64,12 @@ fn backups() -> (Value, Value) {
     (volume, json!({"name": "backups", "mountPath": "/snapshot/data"}))
 }
 
-/// Two voters and a learner.
+/// Two voters and a learner, and a client Service with a traffic distribution.
 fn growing() -> Vec<Value> {
     let mut all = go_operator::running();
+    all[0]["metadata"]["annotations"][labels::TRAFFIC_DISTRIBUTION] = json!("PreferClose");
+    let service = all.iter_mut().find(|o| o["metadata"]["name"] == "running-client").unwrap();
+    service["spec"]["trafficDistribution"] = json!("PreferClose");
     let pod = all.iter_mut().rfind(|o| o["kind"] == "Pod").unwrap();
     pod["metadata"]["labels"].as_object_mut().unwrap().remove(labels::ROLE);
     all.iter_mut().rfind(|o| o["kind"] == "EtcdMember").unwrap()["status"] = json!({"isVoter": false});
