@@ -18,7 +18,7 @@ use crate::support::{
     say,
 };
 use etcd_client::{Client, CompactionOptions, Txn, TxnOp};
-use etcd_operator_testbed::{Context as _, Error, Result};
+use etcd_operator_testbed::{Context as _, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rand::Rng as _;
 use tokio::{
@@ -138,10 +138,7 @@ pub(crate) async fn bench() -> Result<Table> {
     say("recording …");
     let mut recorder = rig.recorder("main").await?;
     let first = rig.stored().await.unwrap_or_default();
-    let mut save = rig.agent("snapshot-agent")?;
-    let saved =
-        save.envs([("SNAPSHOT_NAME", "base"), ("SNAPSHOT_UID", "1"), ("CONTINUOUS", "true")]).status().await;
-    saved.ok().filter(|status| status.success()).ok_or_else(|| Error::new("the snapshot failed"))?;
+    rig.save_base().await?;
     let size = client.status().await.context("asking for the size")?.db_size();
     table.time("writes at risk, at 1,000 a second", 5.0, at_risk(&rig, &client, keys).await?);
     let mut last = write(&client, 1, keys).await?;

@@ -13,6 +13,8 @@ use crate::support::{
     rig::{Rig, tool},
     say,
 };
+use etcd_operator_task::Task;
+use etcd_operator_test_support::agent::{Place, volume};
 use etcd_operator_testbed::{Context as _, Error, Result};
 use tokio::process::Command;
 
@@ -36,20 +38,9 @@ pub(crate) async fn bench() -> Result<Table> {
     let shell = async |script: &str| {
         timed(Command::new("sh").args(["-ec", script]).current_dir(rig.folder.path())).await
     };
-    let agent = async |command: &str, kind: &str, path: &str| {
-        let mut agent = rig.agent(command)?;
-        agent
-            .env_remove("COMPRESSION")
-            .env("PVC_MOUNT_PATH", rig.folder.path())
-            .env("ETCD_DATA_DIR", rig.folder.path().join("copy"));
-        timed(agent.envs([
-            ("SNAPSHOT_DEST_KIND", kind),
-            ("PVC_SUBPATH", path),
-            ("SNAPSHOT_NAME", "ours"),
-            ("SNAPSHOT_UID", "1"),
-        ]))
-        .await
-    };
+    let agent = async |task: Task| timed(&mut rig.agent(&task)).await;
+    let save = |place: &Place| Task::Snapshot(place.snapshot(rig.ports[0], "ours", "1"));
+    let (in_bucket, on_volume) = (Place::new(rig.place.store.clone()), volume(rig.folder.path(), ""));
     let start = async || {
         let since = Instant::now();
         let (mut etcd, took) = (rig.etcd("copy").await?.0, since.elapsed());
@@ -73,9 +64,9 @@ pub(crate) async fn bench() -> Result<Table> {
     ))
     .await?;
     shell("rm theirs.db; sync").await?;
-    compare("snapshot to a bucket", 1.0, agent("snapshot-agent", "s3", "").await?, theirs);
+    compare("snapshot to a bucket", 1.0, agent(save(&in_bucket)).await?, theirs);
     shell("rm data/*/ours.db; sync").await?;
-    compare("snapshot to a volume", 1.1, agent("snapshot-agent", "pvc", "").await?, theirs);
+    compare("snapshot to a volume", 1.1, agent(save(&on_volume)).await?, theirs);
     etcd.kill().await.context("ending etcd")?;
 
     say("restoring …");
@@ -86,11 +77,7 @@ pub(crate) async fn bench() -> Result<Table> {
     );
     let theirs = shell(&restore).await? + start().await?;
     shell("rm -r theirs.db copy/*; sync").await?;
-    compare(
-        "restore until serving",
-        1.0,
-        agent("restore-agent", "pvc", "ours.db").await? + start().await?,
-        theirs,
-    );
+    let ours = agent(Task::Restore(on_volume.at("ours.db").restore(rig.member("copy")))).await?;
+    compare("restore until serving", 1.0, ours + start().await?, theirs);
     Ok(table)
 }

@@ -56,8 +56,7 @@ async fn time_history(writes: u64, table: &mut Table) -> Result<()> {
     let rig = Rig::open(false).await?;
     let (mut etcd, mut client) = rig.etcd("source").await?;
     let mut recorder = rig.recorder("main").await?;
-    let base = [("SNAPSHOT_NAME", "base"), ("SNAPSHOT_UID", "1"), ("CONTINUOUS", "true")];
-    run_for_peak(rig.agent("snapshot-agent")?.envs(base)).await?;
+    rig.save_base().await?;
     say("writing the history …");
     let (mut last, mut earlier) = (1, 1);
     for batch in 0..writes / 100 {

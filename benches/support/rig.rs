@@ -9,9 +9,12 @@ use std::{
 };
 
 use etcd_client::Client;
-use etcd_operator_test_support::ROOT;
+use etcd_operator_task::{Content, Member, Packing, RUN, Record, RecorderReport, Snapshot, Task, variables};
+use etcd_operator_test_support::{
+    ROOT,
+    agent::{Place, TERMINATION_LOG, bucket, origin},
+};
 use etcd_operator_testbed::{Context as _, Error, ObjectStore, Result, eventually, layout, reserve_port};
-use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -30,6 +33,8 @@ pub struct Rig {
     pub folder: tempfile::TempDir,
     pub store: ObjectStore,
     store_ca: String,
+    /// The bucket, compressed and encrypted.
+    pub place: Place,
     /// Of the client URL and the peer URL of each etcd, and of the recorder.
     pub ports: [SocketAddr; 3],
 }
@@ -50,38 +55,40 @@ impl Rig {
         let tls = has_tls.then_some((&*certificate, &*key));
         let store = ObjectStore::start([127, 0, 0, 1].into(), folder.path(), tls).await?;
         let port = || reserve_port([127, 0, 0, 1]);
-        Ok(Self { folder, store, store_ca: ca.pem(), ports: [port()?, port()?, port()?] })
+        let key = fs::read_to_string(KEY).context("reading the key")?;
+        let recipient = key.split_whitespace().find(|word| word.starts_with("age1"));
+        let packing = Packing { compressed: true, recipients: Some(Vec::from_iter(recipient.map(str::to_owned))) };
+        let plain = bucket(&store.endpoint(), ObjectStore::BUCKET).with_origin(origin("bench/db"));
+        let place = Place { packing, ..plain.with_keys(KEY) };
+        Ok(Self { folder, store, store_ca: ca.pem(), place, ports: [port()?, port()?, port()?] })
     }
 
-    pub fn agent(&self, command: &str) -> Result<Command> {
+    pub fn agent(&self, task: &Task) -> Command {
         let built = || Path::new(ROOT).join("target/image/etcd-operator.rootfs/etcd-operator-agent");
         let mut agent = Command::new(std::env::var_os("AGENT").map_or_else(built, PathBuf::from));
-        let key = fs::read_to_string(KEY).context("reading the key")?;
-        let [client, peer, status] = self.ports;
-        agent.arg(command).stdout(Stdio::null()).kill_on_drop(true).envs([
-            ("SNAPSHOT_DEST_KIND", "s3+age"),
-            ("COMPRESSION", "zstd"),
-            (
-                "AGE_RECIPIENTS",
-                key.split_whitespace().find(|word| word.starts_with("age1")).unwrap_or_default(),
-            ),
-            ("AGE_IDENTITIES", KEY),
-            ("S3_ENDPOINT", &self.store.endpoint()),
-            ("STORE_CA", &self.store_ca),
-            ("S3_BUCKET", ObjectStore::BUCKET),
-            ("AWS_ACCESS_KEY_ID", ObjectStore::KEY),
-            ("AWS_SECRET_ACCESS_KEY", ObjectStore::SECRET),
-            ("ETCD_ENDPOINTS", &format!("http://{client}")),
-            ("CLUSTER_NAME", "bench/db"),
-            ("STATUS_IP", "127.0.0.1"),
-            ("STATUS_PORT", &status.port().to_string()),
-            ("ETCD_MEMBER_NAME", "default"),
-            ("ETCD_INITIAL_CLUSTER", &format!("default=http://{peer}")),
-            ("ETCD_INITIAL_CLUSTER_TOKEN", "restored"),
-            ("ETCD_PEER_URLS", &format!("http://{peer}")),
+        agent.arg(RUN).stdout(Stdio::null()).kill_on_drop(true).env("ETCDUTL_PATH", tool("etcdutl")).envs([
+            (variables::TASK, task.encode().as_str()),
+            (variables::STORE_CA, &self.store_ca),
+            (variables::AWS_KEY_ID, ObjectStore::KEY),
+            (variables::AWS_SECRET_KEY, ObjectStore::SECRET),
+            (variables::POD_IP, "127.0.0.1"),
+            (TERMINATION_LOG, "/dev/null"),
         ]);
-        agent.env("SPOOL_DIR", self.folder.path().join("spool")).env("ETCDUTL_PATH", tool("etcdutl"));
-        Ok(agent)
+        agent
+    }
+
+    /// The member whose data is in the folder `name`.
+    pub fn member(&self, name: &str) -> Member {
+        let peer_urls = format!("http://{}", self.ports[1]);
+        let (data_dir, initial_cluster) = (self.folder.path().join(name), format!("default={peer_urls}"));
+        Member { data_dir, name: "default".into(), initial_cluster, token: "restored".into(), peer_urls }
+    }
+
+    /// Takes the snapshot that the segments continue.
+    pub async fn save_base(&self) -> Result<()> {
+        let content = Content::Base { has_hash: false };
+        let snapshot = Snapshot { content, ..self.place.snapshot(self.ports[0], "base", "1") };
+        run_for_peak(&mut self.agent(&Task::Snapshot(snapshot))).await.map(drop)
     }
 
     /// Starts an etcd on the folder `name`, and waits until it serves.
@@ -112,8 +119,9 @@ impl Rig {
 
     /// Starts a recorder, and waits until it has stored something.
     pub async fn recorder(&self, timeline: &str) -> Result<Child> {
-        let recorder =
-            self.agent("record")?.env("TIMELINE", timeline).spawn().context("starting the recorder")?;
+        let usual = self.place.recording(&self.ports[..1], &self.folder.path().join("spool"), self.ports[2].port());
+        let task = Task::Record(Record { timeline: timeline.into(), interval_seconds: 5, ..usual });
+        let recorder = self.agent(&task).spawn().context("starting the recorder")?;
         self.until_stored(1).await?;
         Ok(recorder)
     }
@@ -123,8 +131,8 @@ impl Rig {
         let (mut stream, mut answer) = (TcpStream::connect(self.ports[2]).await.ok()?, String::new());
         stream.write_all(b"GET /status HTTP/1.1\r\n\r\n").await.ok()?;
         stream.read_to_string(&mut answer).await.ok()?;
-        let report: Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
-        report["recorded"].as_array()?.last()?["toRevision"].as_i64()
+        let report: RecorderReport = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
+        Some(report.recorded.last()?.to_revision)
     }
 
     pub async fn until_stored(&self, revision: i64) -> Result<()> {
@@ -152,10 +160,9 @@ impl Rig {
 
     /// Restores `revision` into the folder `name`. Returns the agent's peak memory.
     pub async fn restore(&self, name: &str, revision: i64) -> Result<f64> {
-        let data = self.folder.path().join(name);
-        fs::create_dir(&data).context("creating a folder")?;
-        let mut agent = self.agent("restore-agent")?;
-        run_for_peak(agent.env("ETCD_DATA_DIR", data).env("RESTORE_TARGET", revision.to_string())).await
+        let restore = self.place.to(&revision.to_string()).restore(self.member(name));
+        fs::create_dir(&restore.member.data_dir).context("creating a folder")?;
+        run_for_peak(&mut self.agent(&Task::Restore(restore))).await
     }
 }
 

@@ -177,7 +177,7 @@ ignored:
   - "* .metadata.resourceVersion=*"
   - "* .metadata.generation=*"
   - "* .metadata.creationTimestamp=*"
-  - "*.env[CLUSTER_CREATED_AT].value=*"
+  - "*.env[AGENT_TASK].value.*.origin.created_at=*"
   - "*.observedGeneration=*"
   - "*.lastTransitionTime=*"
   - "*.message=*"
@@ -215,7 +215,7 @@ ignored:
   - "Pod * .spec.initContainers[wait-to-join]*"
   - "Pod * .spec.*[join].*"
   - "Pod * .spec.containers[etcd].startupProbe.initialDelaySeconds=2"
-  - "Pod HELPER *[ETCD_ENDPOINTS].value=*"
+  - "Pod HELPER *[AGENT_TASK].value.*.etcd.endpoints[]=*"
 
 # The same for what only a real Kubernetes assigns. Only a sample runs there, so a pattern may match nothing.
 ignoredOnTestbed:

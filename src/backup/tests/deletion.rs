@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use etcd_operator_test_support::agent::{Folder, agent, delete, files, volume, with};
+use etcd_operator_task::{Cause, Delete, Find, KeepFrom, Newest, Task};
+use etcd_operator_test_support::agent::{Folder, delete, files, volume};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -34,20 +35,16 @@ fn the_segments_of_a_former_cluster_go_with_its_snapshots_and_no_others() {
         write(&format!("{name}.db"), b"");
         write(&format!("{name}.db.uid"), name.as_bytes());
     }
-    let expire = |name: &str, next: &str, revision: &str, time: &str| {
-        let mut place = with(volume(&folder.0, ""), "TIMELINE", &format!("{new}.0_nightly"));
-        for (key, value) in
-            [("KEEP_FROM_FILE", next), ("KEEP_FROM_REVISION", revision), ("KEEP_FROM_TIME", time)]
-        {
-            place = with(place, key, value);
-        }
-        delete(&place, name, name, "new").unwrap();
+    let expire = |name: &str, next: &str, revision: i64, time: &str| {
+        let (place, timeline) = (volume(&folder.0, ""), format!("{new}.0_nightly"));
+        let keep_from = Some(KeepFrom { timeline, file: next.into(), revision, time: time.parse().unwrap() });
+        place.run(&Task::Delete(Delete { keep_from, ..place.deletion(name, name, "new") })).message().unwrap();
         [old, new, drill]
             .map(|id| fs::read_dir(folder.0.join("segments").join(chain(id))).map_or(0, Iterator::count))
     };
-    assert_eq!(expire("first", "second.db", "15", "2026-01-01T00:02:30Z"), [3, 4, 4]);
+    assert_eq!(expire("first", "second.db", 15, "2026-01-01T00:02:30Z"), [3, 4, 4]);
     // The new cluster has begun with revision 1 again.
-    assert_eq!(expire("second", "new.db", "1", "2026-01-02T00:00:00Z"), [0, 4, 4]);
+    assert_eq!(expire("second", "new.db", 1, "2026-01-02T00:00:00Z"), [0, 4, 4]);
     assert_eq!(files(&folder.0.join("catalog")), ["new.db.json"]);
 }
 
@@ -89,21 +86,22 @@ fn a_snapshot_is_deleted_only_with_the_uid_that_stored_it_and_while_a_newer_one_
 #[test]
 fn a_newest_file_of_another_size_or_another_writer_does_not_count() {
     let folder = Folder::new();
-    let mut place = with(volume(&folder.0, ""), "SNAPSHOT_DEST_KIND", "pvc");
-    for (name, value) in
-        [("SNAPSHOT_NEWEST", "new"), ("SNAPSHOT_NEWEST_UID", "uid-2"), ("SNAPSHOT_NEWEST_SIZE", "3")]
-    {
-        place = with(place, name, value);
-    }
+    let place = volume(&folder.0, "");
+    let newest = Newest { file: "new.db".into(), uid: Some("uid-2".into()), bytes: Some(3) };
     let write = |name: &str, content: &str| fs::write(folder.0.join(name), content).unwrap();
     write("old.db", "old");
     write("old.db.uid", "uid-1");
     for (content, uid, fault) in [("", "uid-2", "size"), ("new", "uid-3", "replaced"), ("new", "uid-2", "")] {
         write("new.db", content);
         write("new.db.uid", uid);
-        assert_eq!(agent("find-snapshot", &[place.clone()]).status.success(), fault.is_empty(), "{fault}");
-        assert_eq!(agent("check-snapshot", &[place.clone()]).status.success(), fault.is_empty(), "{fault}");
-        let said = delete(&place, "old", "uid-1", "new").err().unwrap_or_default();
+        for (is_loss_final, cause) in [(false, Cause::Transient), (true, Cause::Permanent)] {
+            let find = Find { store: place.store.clone(), newest: newest.clone(), is_loss_final };
+            let attempt = place.run(&Task::Find(find));
+            assert_eq!(attempt.message().is_ok(), fault.is_empty(), "{fault}");
+            assert_eq!(attempt.cause(), (!fault.is_empty()).then_some(cause), "{fault}");
+        }
+        let deletion = Delete { newest: Some(newest.clone()), ..place.deletion("old", "uid-1", "") };
+        let said = place.run(&Task::Delete(deletion)).message().err().unwrap_or_default();
         assert!(said.contains(fault) && folder.0.join("old.db").exists() != fault.is_empty(), "{said}");
     }
 }

@@ -2,6 +2,8 @@
 
 use std::process::Stdio;
 
+use etcd_operator_task::{Task, variables};
+use etcd_operator_test_support::agent::bucket;
 use tokio::{io::AsyncReadExt as _, net::TcpListener, process::Command};
 
 #[tokio::test]
@@ -13,27 +15,14 @@ async fn the_store_is_reached_through_the_proxy_unless_no_proxy_names_it() {
     ] {
         let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (proxy, store) = (listen().await, listen().await);
-        let mut agent = Command::new(env!("CARGO_BIN_EXE_etcd-operator-agent"))
-            .arg("delete-snapshot")
-            .env_clear()
-            .envs([
-                ("SNAPSHOT_NAME", "s"),
-                ("SNAPSHOT_UID", "u"),
-                ("SNAPSHOT_DEST_KIND", "s3"),
-                ("S3_BUCKET", "backups"),
-            ])
-            .envs([
-                ("S3_FORCE_PATH_STYLE", "true"),
-                ("AWS_ACCESS_KEY_ID", "k"),
-                ("AWS_SECRET_ACCESS_KEY", "s"),
-            ])
-            .env("S3_ENDPOINT", format!("{scheme}://{}", store.local_addr().unwrap()))
-            .env(variable, format!("http://{}", proxy.local_addr().unwrap()))
-            .env("NO_PROXY", no_proxy)
-            .stdout(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
+        let place = bucket(&format!("{scheme}://{}", store.local_addr().unwrap()), "backups").with_all(&[
+            (variables::AWS_KEY_ID, "k"),
+            (variables::AWS_SECRET_KEY, "s"),
+            (variable, &format!("http://{}", proxy.local_addr().unwrap())),
+            ("NO_PROXY", no_proxy),
+        ]);
+        let mut agent = Command::from(place.command(&Task::Delete(place.deletion("s", "u", ""))));
+        let mut agent = agent.stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
         let asked = tokio::select! {
             accepted = proxy.accept() => {
                 let mut start = [0; 8];

@@ -7,7 +7,8 @@ use std::{
     sync::mpsc,
 };
 
-use etcd_operator_test_support::agent::{Env, Folder, changed, delete, with};
+use etcd_operator_task::{Azure, Gcs, Store, variables};
+use etcd_operator_test_support::agent::{Folder, Place, bucket, delete};
 
 const SESSION: &str = r#"{"AccessKeyId": "lent-key", "SecretAccessKey": "s", "Token": "lent-token", "Expiration": "2100-01-01T00:00:00Z"}"#;
 
@@ -38,19 +39,15 @@ fn platform(path: &'static str, token: &'static str) -> (String, mpsc::Receiver<
 #[test]
 fn without_keys_the_pods_token_buys_a_session_and_without_a_token_nothing_is_tried() {
     let (url, requests) = platform("GET /session", SESSION);
-    let mut place = vec![
-        ("S3_ENDPOINT", url.clone()),
-        ("S3_BUCKET", "b".to_owned()),
-        ("S3_FORCE_PATH_STYLE", "true".to_owned()),
-    ];
+    let place = bucket(&url, "b");
     let refused = delete(&place, "old", "uid-1", "new").unwrap_err();
     assert!(refused.contains("no credentials for S3"), "{refused}");
 
     let folder = Folder::new();
     let token = folder.0.join("token");
     fs::write(&token, "of-the-pod").unwrap();
-    place.push(("AWS_CONTAINER_CREDENTIALS_FULL_URI", format!("{url}/session")));
-    place.push(("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token.display().to_string()));
+    let place = place.with("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}/session"));
+    let place = place.with("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token.to_str().unwrap());
     let said = delete(&place, "old", "uid-1", "new").unwrap_err();
     assert!(said.contains("s3://b/new.db, is missing"), "{said}");
     let requests: Vec<String> = requests.try_iter().collect();
@@ -61,18 +58,15 @@ fn without_keys_the_pods_token_buys_a_session_and_without_a_token_nothing_is_tri
 
 #[test]
 fn a_region_cannot_send_the_pods_token_to_another_host() {
+    let (url, _requests) = platform("GET /session", SESSION);
     for (region, refused) in
         [("example.com/", true), ("@example.com#", true), ("s3", true), ("eu-west-1", false)]
     {
-        let place = [
-            ("S3_ENDPOINT", "https://s3.example.com"),
-            ("S3_BUCKET", "b"),
-            ("S3_REGION", region),
+        let place = bucket(&url, "b").with_s3(|s3| s3.region = Some(region.into())).with_all(&[
             ("AWS_ROLE_ARN", "role"),
             // So no request is made for a good region either.
             ("AWS_WEB_IDENTITY_TOKEN_FILE", "/no/such/file"),
-        ];
-        let place = changed(Env::new(), &place);
+        ]);
         let said = delete(&place, "old", "uid-1", "new").unwrap_err();
         assert_eq!(said.contains("not a region of AWS"), refused, "{said}");
     }
@@ -83,13 +77,11 @@ const BEARER: &str = r#"{"access_token": "lent-token", "expires_in": 3600}"#;
 #[test]
 fn on_azure_the_pods_token_buys_a_token_that_only_azure_gets() {
     let ((url, requests), folder) = (platform("POST /tenant/oauth2/v2.0/token", BEARER), Folder::new());
-    let place = [
-        ("SNAPSHOT_DEST_KIND", "azure"),
-        ("AZURE_ACCOUNT", "a"),
-        ("AZURE_CONTAINER", "c"),
-        ("AZURE_ENDPOINT", &url),
-    ];
-    let place = changed(Env::new(), &place);
+    let at = |endpoint: String| {
+        let (account, container) = ("a".into(), "c".into());
+        Place::new(Store::Azure(Azure { account, container, endpoint: Some(endpoint), key: String::new() }))
+    };
+    let place = at(url.clone());
     assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("no credentials for Azure"));
 
     let token = folder.0.join("token").display().to_string();
@@ -100,9 +92,9 @@ fn on_azure_the_pods_token_buys_a_token_that_only_azure_gets() {
         ("AZURE_FEDERATED_TOKEN_FILE", &token),
         ("AZURE_AUTHORITY_HOST", &url),
     ];
-    let place = changed(place, &injected);
+    let place = place.with_all(&injected);
     // The same server, by a name.
-    let foreign = with(place.clone(), "AZURE_ENDPOINT", &url.replace("127.0.0.1", "localhost"));
+    let foreign = at(url.replace("127.0.0.1", "localhost")).with_all(&injected);
     assert!(delete(&foreign, "old", "uid-1", "new").unwrap_err().contains("so it gets no token"));
     assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("azure://a/c/new.db, is missing"));
     let requests: Vec<String> = requests.try_iter().collect();
@@ -114,17 +106,14 @@ fn on_azure_the_pods_token_buys_a_token_that_only_azure_gets() {
 fn on_gke_the_metadata_server_is_asked_only_if_the_operator_says_so() {
     let (url, requests) = platform("/service-accounts/default/token", BEARER);
     let host = url.trim_start_matches("http://");
-    let place = [
-        ("SNAPSHOT_DEST_KIND", "gcs"),
-        ("GCS_BUCKET", "b"),
-        ("STORAGE_EMULATOR_HOST", &url),
+    let try_with = |has_workload_identity| {
+        let place = Place::new(Store::Gcs(Gcs { bucket: "b".into(), key: String::new(), has_workload_identity }));
         // Both, so that no request goes to a real one.
-        ("GCE_METADATA_HOST", host),
-        ("GCE_METADATA_IP", host),
-    ];
-    let place = changed(Env::new(), &place);
-    assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("no credentials for GCS"));
-    let said = delete(&with(place, "GCS_WORKLOAD_IDENTITY", "true"), "old", "uid-1", "new").unwrap_err();
+        let place = place.with("GCE_METADATA_HOST", host).with("GCE_METADATA_IP", host);
+        delete(&place.with(variables::GCS_ENDPOINT, &url), "old", "uid-1", "new").unwrap_err()
+    };
+    assert!(try_with(false).contains("no credentials for GCS"));
+    let said = try_with(true);
     assert!(said.contains("gs://b/new.db, is missing"), "{said}");
     let requests: Vec<String> = requests.try_iter().collect();
     let [_, store] = &requests[..] else { panic!("{requests:?}") };

@@ -2,48 +2,48 @@
 
 use std::fs;
 
+use etcd_operator_task::variables::{AWS_KEY_ID, AWS_SECRET_KEY, STORE_CA};
 use etcd_operator_testbed::ObjectStore;
 
 use super::{
     server::{Server, version},
-    support::{Env, Folder, check, delete, fill_with, restore, save},
+    support::{Folder, Place, bucket, check, delete, fill_with, restore, save},
 };
 
 /// An object store, and how the agent is told of it.
 pub(crate) struct Store {
     pub(crate) store: ObjectStore,
-    env: Env,
+    /// In PEM. Empty without TLS.
+    pub(crate) ca: String,
     _folder: Folder,
+}
+
+/// The bucket of the testbed's store at this URL, with its keys.
+pub(crate) fn signed(endpoint: &str) -> Place {
+    bucket(endpoint, ObjectStore::BUCKET).with(AWS_KEY_ID, ObjectStore::KEY).with(AWS_SECRET_KEY, ObjectStore::SECRET)
 }
 
 impl Store {
     pub(crate) async fn start(tls: bool) -> Self {
         let folder = Folder::new();
-        let mut env = vec![
-            ("S3_BUCKET", ObjectStore::BUCKET.to_owned()),
-            ("S3_FORCE_PATH_STYLE", "true".to_owned()),
-            ("AWS_ACCESS_KEY_ID", ObjectStore::KEY.to_owned()),
-            ("AWS_SECRET_ACCESS_KEY", ObjectStore::SECRET.to_owned()),
-        ];
+        let mut ca = String::new();
         let (certificate, key) = (folder.0.join("crt"), folder.0.join("key"));
         if tls {
             // Its own CA, as `openssl req -x509` makes it.
             let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
             params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
             let pair = rcgen::KeyPair::generate().unwrap();
-            let own = params.self_signed(&pair).unwrap().pem();
-            fs::write(&certificate, &own).unwrap();
+            ca = params.self_signed(&pair).unwrap().pem();
+            fs::write(&certificate, &ca).unwrap();
             fs::write(&key, pair.serialize_pem()).unwrap();
-            env.push(("S3_CA", own));
         }
         let files = tls.then_some((&*certificate, &*key));
         let store = ObjectStore::start([127, 0, 0, 1].into(), &folder.0, files).await.unwrap();
-        env.push(("S3_ENDPOINT", store.endpoint()));
-        Self { store, env, _folder: folder }
+        Self { store, ca, _folder: folder }
     }
 
-    pub(crate) fn at(&self, key: &str) -> Env {
-        self.env.iter().cloned().chain([("S3_KEY", key.to_owned())]).collect()
+    pub(crate) fn at(&self, key: &str) -> Place {
+        signed(&self.store.endpoint()).at(key).with(STORE_CA, &self.ca)
     }
 }
 
@@ -74,9 +74,7 @@ async fn there_and_back(tls: bool) {
     assert!(!store.store.file("prod/db/one.db").exists() && store.store.file("prod/db/two.db").exists());
     gone("one", "uid-1", "two").unwrap();
 
-    let mut wrong = store.at("");
-    wrong.retain(|(name, _)| *name != "AWS_SECRET_ACCESS_KEY");
-    wrong.push(("AWS_SECRET_ACCESS_KEY", "guessed".to_owned()));
+    let wrong = store.at("").with(AWS_SECRET_KEY, "guessed");
     let failed = save(&server, &wrong, "two", "uid-3").unwrap_err();
     assert!(failed.contains("s3://backups/two.db") && !failed.contains("guessed"), "{failed}");
 }

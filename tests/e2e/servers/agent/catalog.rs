@@ -2,26 +2,26 @@
 
 use std::fs;
 
+use etcd_operator_task::{ClientTlsMode, Origin, variables};
+
 use super::{
     bucket::Store,
     server::{Server, version},
-    support::{
-        Env, Folder, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume, with,
-    },
+    support::{Folder, Place, fill, key, origin, packed_for, restore, restores, save, save_prefix, shell, volume},
 };
 
 /// What the restore says, and whether it has left data.
-fn latest(place: &Env) -> Result<(String, bool), String> {
+fn latest(place: &Place) -> Result<(String, bool), String> {
     let member = Server::new(version("3.6"), "b", &[]);
-    let place = with(with(place.clone(), "RESTORE_TARGET", "latest"), "RESTORE_ALLOW_EMPTY", "true");
+    let place = place.with_target(|target| target.allow_empty = true);
     restore(&member, version("3.6"), &place).map(|said| (said, member.data().join("member").exists()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_newest_snapshot_of_one_cluster_is_chosen_with_or_without_an_entry() {
     let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
-    let (place, of) = (volume(&folder.0, ""), |name| with(volume(&folder.0, ""), "CLUSTER_NAME", name));
-    let chooses = |place: &Env, file: &str| {
+    let (place, of) = (volume(&folder.0, ""), |name| volume(&folder.0, "").with_origin(origin(name)));
+    let chooses = |place: &Place, file: &str| {
         let (said, has_data) = latest(place).unwrap();
         assert!(has_data && said.contains(&format!("/{file} (")), "{said}");
     };
@@ -40,16 +40,16 @@ async fn the_newest_snapshot_of_one_cluster_is_chosen_with_or_without_an_entry()
     chooses(&place, "a.db");
     save(&server, &of("ns/other"), "c", "uid-5").unwrap();
     assert!(latest(&place).unwrap_err().contains("several clusters: ns/db, ns/other"));
-    chooses(&with(place.clone(), "RESTORE_CLUSTER", "db"), "a.db");
+    chooses(&place.of("db"), "a.db");
     shell(&folder.0, "rm c.db; mv z-plain.db nightly-20260101-0300.db; touch -d '1 hour' nightly-*");
     chooses(&place, "a.db");
 
-    let by_time = with(place.clone(), "RESTORE_TARGET", "2026-01-01T03:00:00Z");
+    let by_time = place.to("2026-01-01T03:00:00Z");
     let said = restores(&by_time).unwrap();
     assert!(said.contains("/nightly-20260101-0300.db ("), "{said}");
 
     // An older snapshot, or one of another cluster, is never taken in silence.
-    let third = with(place.clone(), "RESTORE_CLUSTER", "third");
+    let third = place.of("third");
     assert!(latest(&third).unwrap_err().contains("its cluster is not sure"));
     shell(&folder.0, "mv nightly-* copied.db");
     assert!(latest(&place).unwrap_err().contains("seems to end with copied.db"));
@@ -80,14 +80,15 @@ async fn the_entry_records_the_spec_and_keeps_protected_data_out_of_a_plaintext_
     let (folder, store, server) =
         (Folder::new(), Store::start(false).await, Server::seed(version("3.6"), &[]).await);
     let spec = r#"{"clients":[{"name":"payroll"}],"version":"3.6.18"}"#;
-    let recording = |place| with(with(place, "CLUSTER_SPEC", spec), "CLUSTER_CLIENT_TLS", "Mutual");
+    let mutual = Origin { client_tls: ClientTlsMode::Mutual, ..origin("ns/db") };
+    let recording = |place: Place| place.with_origin(mutual.clone()).with(variables::CLUSTER_SPEC, spec);
     for (place, file) in [
         (volume(&folder.0, "prod"), volume(&folder.0, "prod/a.db")),
         (store.at("prod"), store.at("prod/a.db")),
     ] {
         save(&server, &recording(place.clone()), "a", "uid-1").unwrap();
-        for source in [file, with(place, "RESTORE_TARGET", "latest")] {
-            let refused = restores(&with(source.clone(), "RESTORE_CLIENT_TLS", "None")).unwrap_err();
+        for source in [file, place.to("latest")] {
+            let refused = restores(&source.served_with(ClientTlsMode::None)).unwrap_err();
             assert!(refused.contains("is from a cluster with TLS"), "{refused}");
             restores(&source).unwrap();
         }
@@ -99,12 +100,12 @@ async fn the_entry_records_the_spec_and_keeps_protected_data_out_of_a_plaintext_
     assert_eq!(shell(&folder.0, &open).trim(), spec);
 
     shell(&folder.0, "truncate -s 50 prod/catalog/a.db.json");
-    let refused = restores(&with(volume(&folder.0, "prod/a.db"), "RESTORE_CLIENT_TLS", "None")).unwrap_err();
+    let refused = restores(&volume(&folder.0, "prod/a.db").served_with(ClientTlsMode::None)).unwrap_err();
     assert!(refused.contains("is damaged") && refused.contains("allowPlaintext"), "{refused}");
 
     // A file without an entry says nothing of its cluster.
     shell(&folder.0, "rm -r prod/catalog");
-    restores(&with(volume(&folder.0, "prod/a.db"), "RESTORE_CLIENT_TLS", "None")).unwrap();
+    restores(&volume(&folder.0, "prod/a.db").served_with(ClientTlsMode::None)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,11 +113,12 @@ async fn only_a_folder_that_was_read_and_has_nothing_is_empty() {
     let mut store = Store::start(false).await;
     let (said, has_data) = latest(&store.at("prod")).unwrap();
     assert!(said.contains("starts empty") && !has_data, "{said}");
-    let strict = with(store.at("prod"), "RESTORE_TARGET", "latest");
+    let strict = store.at("prod").to("latest");
     let refused = restores(&strict).unwrap_err();
     assert!(refused.contains("s3://backups/prod/ has no snapshot"), "{refused}");
-    for (name, value) in [("S3_BUCKET", "missing"), ("AWS_SECRET_ACCESS_KEY", "guessed")] {
-        let refused = latest(&with(store.at("prod"), name, value)).unwrap_err();
+    let prod = store.at("prod");
+    for wrong in [prod.with_s3(|s3| s3.bucket = "missing".into()), prod.with(variables::AWS_SECRET_KEY, "guessed")] {
+        let refused = latest(&wrong).unwrap_err();
         assert!(refused.contains("cannot list s3://"), "{refused}");
     }
     fs::create_dir(store.store.file("k3s")).unwrap();

@@ -7,13 +7,17 @@ use std::{
 };
 
 use etcd_operator_e2e::tools::tool;
+use etcd_operator_task::{
+    Azure, Gcs, Store,
+    variables::{AZURE_KEY, AZURE_TOKEN, GCS_ENDPOINT, GCS_KEY},
+};
 use etcd_operator_testbed::{eventually, reserve_port};
 use serde_json::json;
 
 use super::{
     continuous::{Recorder, put, read, restored, save_base},
     server::{Server, version},
-    support::{Env, Folder, changed, check, delete, fill_with, restore, save, shell, with},
+    support::{Folder, Place, check, delete, fill_with, restore, save, shell},
 };
 
 /// The account of Azurite, with the key that its manual gives.
@@ -42,9 +46,8 @@ impl Drop for Emulator {
 }
 
 /// Everything that the agent does with a store. `uri` is that of the bucket.
-async fn serves_as_a_store(store: &Env, uri: &str) {
-    let at = |key| with(store.clone(), "OBJECT_KEY", key);
-    let (server, folder) = (Server::seed(version("3.6"), &[]).await, at("/prod//a b/"));
+async fn serves_as_a_store(store: &Place, uri: &str) {
+    let (server, folder) = (Server::seed(version("3.6"), &[]).await, store.at("/prod//a b/"));
     // More than a part of an upload.
     let written = fill_with(&server, 100, 100_000).await;
     let said = save(&server, &folder, "one", "uid-1").unwrap();
@@ -52,7 +55,7 @@ async fn serves_as_a_store(store: &Env, uri: &str) {
     assert_eq!(save(&server, &folder, "one", "uid-1").unwrap(), said, "its answer was lost");
     assert!(save(&server, &folder, "one", "uid-2").unwrap_err().contains("does not belong"));
     let member = Server::new(version("3.6"), "b", &[]);
-    restore(&member, version("3.6"), &at("prod/a b/one.db")).unwrap();
+    restore(&member, version("3.6"), &store.at("prod/a b/one.db")).unwrap();
     check(member, 100, written).await;
 
     let mut recorder = Recorder::start(&[&server], &folder);
@@ -85,20 +88,12 @@ async fn azure_takes_an_account_key_or_a_sas_token() {
     let made = Command::new("node").args(["-e", &script]).current_dir(&azurite).output().unwrap();
     let url = String::from_utf8_lossy(&made.stdout);
     let token = url.split_once('?').unwrap_or_else(|| panic!("{made:?}")).1;
-    let store = changed(
-        Env::new(),
-        &[
-            ("SNAPSHOT_DEST_KIND", "azure"),
-            ("AZURE_ACCOUNT", account),
-            ("AZURE_CONTAINER", "backups"),
-            ("AZURE_ENDPOINT", &endpoint),
-        ],
-    );
-    serves_as_a_store(
-        &with(store.clone(), "AZURE_STORAGE_KEY", &format!("{key}\n")),
-        "azure://devstoreaccount1/backups",
-    )
-    .await;
+    let container = |name: &str| {
+        let (account, container, endpoint) = (account.into(), name.into(), Some(endpoint.clone()));
+        Place::new(Store::Azure(Azure { account, container, endpoint, key: String::new() }))
+    };
+    let store = container("backups");
+    serves_as_a_store(&store.with(AZURE_KEY, &format!("{key}\n")), "azure://devstoreaccount1/backups").await;
 
     let archive = |name: &str| {
         let script = format!(
@@ -109,7 +104,7 @@ async fn azure_takes_an_account_key_or_a_sas_token() {
         );
         assert!(Command::new("node").args(["-e", &script]).current_dir(&azurite).status().unwrap().success());
     };
-    let folder = changed(store.clone(), &[("AZURE_STORAGE_KEY", key), ("OBJECT_KEY", "prod/a b")]);
+    let folder = store.at("prod/a b").with(AZURE_KEY, key);
     archive("000000000000");
     restored(version("3.6"), &folder, "latest").await.unwrap();
     archive("two.db");
@@ -117,17 +112,14 @@ async fn azure_takes_an_account_key_or_a_sas_token() {
     assert!(refused.contains("two.db: it is in an archive tier"), "{refused}");
 
     let server = Server::seed(version("3.6"), &[]).await;
-    let by_token = with(store.clone(), "AZURE_STORAGE_SAS_TOKEN", &format!("?{token}"));
+    let by_token = store.with(AZURE_TOKEN, &format!("?{token}"));
     save_base(&server, &by_token, "three");
     restored(version("3.6"), &by_token, "latest").await.unwrap();
-    let forged = with(store.clone(), "AZURE_STORAGE_SAS_TOKEN", &token.replace("sig=", "sig=forged"));
+    let forged = store.with(AZURE_TOKEN, &token.replace("sig=", "sig=forged"));
     let refused = save(&server, &forged, "four", "uid-4").unwrap_err();
     assert!(refused.contains("Check the credentials") && !refused.contains("forged"), "{refused}");
-    let missing = with(with(store, "AZURE_STORAGE_KEY", key), "AZURE_CONTAINER", "missing");
-    let refused = restored(version("3.6"), &with(missing, "RESTORE_ALLOW_EMPTY", "true"), "latest")
-        .await
-        .err()
-        .unwrap();
+    let missing = container("missing").with(AZURE_KEY, key).with_target(|target| target.allow_empty = true);
+    let refused = restored(version("3.6"), &missing, "latest").await.err().unwrap();
     assert!(refused.contains("cannot list azure://"), "{refused}");
 }
 
@@ -137,14 +129,7 @@ async fn gcs_takes_the_key_of_a_service_account() {
     let _gcs = Emulator::start(Command::new(tool("fake-gcs")).arg(address.to_string()), address).await;
     let private = shell(&std::env::temp_dir(), "openssl genpkey -algorithm RSA 2>/dev/null");
     let key = json!({"type": "service_account", "private_key": private, "private_key_id": "1", "client_email": "a@example.com"});
-    let store = changed(
-        Env::new(),
-        &[
-            ("SNAPSHOT_DEST_KIND", "gcs"),
-            ("GCS_BUCKET", "backups"),
-            ("STORAGE_EMULATOR_HOST", &format!("http://{address}")),
-            ("GOOGLE_SERVICE_ACCOUNT_KEY", &format!("\u{feff}{key:#}\r\n")),
-        ],
-    );
+    let store = Place::new(Store::Gcs(Gcs { bucket: "backups".into(), key: String::new(), has_workload_identity: false }));
+    let store = store.with(GCS_ENDPOINT, &format!("http://{address}")).with(GCS_KEY, &format!("\u{feff}{key:#}\r\n"));
     serves_as_a_store(&store, "gs://backups").await;
 }

@@ -16,6 +16,9 @@ use std::{net::SocketAddr, process::Stdio, time::Duration};
 
 use etcd_client::{Client, GetOptions};
 use etcd_operator_core::etcd::Probe;
+use etcd_operator_task::{
+    ClientTlsMode, Content, Delete, KeepFrom, Newest, Origin, Record, RecorderReport, Snapshot, Task, variables,
+};
 use etcd_operator_test_support::program;
 use etcd_operator_testbed::{eventually, reserve_port};
 use serde_json::Value;
@@ -27,7 +30,7 @@ use tokio::{
 
 use super::{
     server::{Server, version},
-    support::{Env, Folder, key, restore, save, with},
+    support::{Folder, PASSWORD, Place, USERNAME, key, origin, restore},
 };
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -41,19 +44,17 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn start(servers: &[&Server], place: &Env) -> Self {
+    pub(crate) fn start(servers: &[&Server], place: &Place) -> Self {
+        Self::start_with(servers, place, |_| {})
+    }
+
+    fn start_with(servers: &[&Server], place: &Place, change: impl FnOnce(&mut Record)) -> Self {
         let (address, spool) = (reserve_port([127, 0, 0, 1]).unwrap(), Folder::new());
-        let urls: Vec<String> = servers.iter().map(|server| format!("http://{}", server.client)).collect();
-        let mut command = Command::new(program("etcd-operator-agent"));
-        command.arg("record").env_clear().stdout(Stdio::null()).kill_on_drop(true);
-        command.envs([
-            ("CLUSTER_NAME", "ns/db"),
-            ("TIMELINE", "t"),
-            ("SEGMENT_SECONDS", "1"),
-            ("STATUS_IP", "127.0.0.1"),
-        ]);
-        command.env("STATUS_PORT", address.port().to_string()).env("SPOOL_DIR", &spool.0);
-        command.env("ETCD_ENDPOINTS", urls.join(",")).envs(place.iter().cloned());
+        let members = Vec::from_iter(servers.iter().map(|server| server.client));
+        let mut task = place.recording(&members, &spool.0, address.port());
+        change(&mut task);
+        let mut command = Command::from(place.command(&Task::Record(task)));
+        command.env(variables::POD_IP, "127.0.0.1").stdout(Stdio::null()).kill_on_drop(true);
         Self { process: command.spawn().unwrap(), command, address, spool }
     }
 
@@ -68,7 +69,7 @@ impl Recorder {
         }
     }
 
-    async fn report(&mut self) -> Result<Value, String> {
+    async fn report(&mut self) -> Result<RecorderReport, String> {
         self.restart_if_ended();
         let mut answer = String::new();
         let asked = async {
@@ -80,36 +81,52 @@ impl Recorder {
         serde_json::from_str(answer.split("\r\n\r\n").last().unwrap()).map_err(|error| error.to_string())
     }
 
-    async fn until(&mut self, what: &str, test: impl Fn(&Value) -> bool) -> Value {
+    async fn until(&mut self, what: &str, test: impl Fn(&RecorderReport) -> bool) -> RecorderReport {
         let reported =
-            async || self.report().await.and_then(|r| if test(&r) { Ok(r) } else { Err(r.to_string()) });
+            async || self.report().await.and_then(|r| if test(&r) { Ok(r) } else { Err(format!("{r:?}")) });
         eventually(what, PATIENCE, reported).await.unwrap()
     }
 
     /// Waits until the store has this revision.
-    pub(crate) async fn reaches(&mut self, revision: i64) -> Value {
+    pub(crate) async fn reaches(&mut self, revision: i64) -> RecorderReport {
         self.until("the revision is stored", |report| stored(report) >= revision).await
     }
 }
 
 /// The last revision in the store, or 0.
-fn stored(report: &Value) -> i64 {
-    report["recorded"].as_array().and_then(|spans| spans.last()?["toRevision"].as_i64()).unwrap_or_default()
+fn stored(report: &RecorderReport) -> i64 {
+    report.recorded.last().map_or(0, |window| window.to_revision)
 }
 
 /// A new etcd, with a recorder and the snapshot `0`.
-async fn begin(place: &Env) -> (Server, Recorder) {
+async fn begin(place: &Place) -> (Server, Recorder) {
+    begin_with(place, |_| {}).await
+}
+
+async fn begin_with(place: &Place, change: impl FnOnce(&mut Record)) -> (Server, Recorder) {
     let server = Server::seed(version("3.6"), &[]).await;
-    let mut recorder = Recorder::start(&[&server], place);
+    let mut recorder = Recorder::start_with(&[&server], place, change);
     recorder.reaches(1).await;
     save_base(&server, place, "0");
     (server, recorder)
 }
 
 /// Takes a snapshot as a schedule with a continuous backup and sample restores does.
-pub(crate) fn save_base(server: &Server, place: &Env, name: &str) {
-    let place = with(with(place.clone(), "CONTINUOUS", "verified"), "CLUSTER_NAME", "ns/db");
-    save(server, &place, name, name).unwrap();
+pub(crate) fn save_base(server: &Server, place: &Place, name: &str) {
+    let origin = Some(place.origin.clone().unwrap_or_else(|| origin("ns/db")));
+    let base = Snapshot { origin, content: Content::Base { has_hash: true }, ..place.snapshot(server.client, name, name) };
+    place.run(&Task::Snapshot(base)).message().unwrap();
+}
+
+/// The snapshot `1` of the timeline `t`, with this revision and time.
+fn keep_from(revision: i64, time: &str) -> KeepFrom {
+    KeepFrom { timeline: "t".into(), file: "1.db".into(), revision, time: time.parse().unwrap() }
+}
+
+/// Deletes the snapshot `0` and the segments before `keep_from`, if the snapshot `newest` is there.
+fn expire(place: &Place, newest: Option<&str>, keep_from: KeepFrom) -> Result<String, String> {
+    let newest = newest.map(|name| Newest { file: place.file(name), uid: None, bytes: None });
+    place.run(&Task::Delete(Delete { newest, keep_from: Some(keep_from), ..place.deletion("0", "0", "") })).message()
 }
 
 pub(crate) async fn put(server: &Server, key: &str, value: &str) -> i64 {
@@ -137,10 +154,14 @@ pub(crate) async fn read(client: &Client, revision: i64) -> Result<Vec<Pair>, et
 }
 
 /// A running etcd of `version` with the state at `target`.
-pub(crate) async fn restored(version: &str, place: &Env, target: &str) -> Result<Server, String> {
+pub(crate) async fn restored(version: &str, place: &Place, target: &str) -> Result<Server, String> {
+    start_restored(version, &place.to(target)).await
+}
+
+/// A running etcd of `version` with what is at `place`. The private key is `old`, unless the place has another.
+async fn start_restored(version: &str, place: &Place) -> Result<Server, String> {
     let mut server = Server::new(version, "b", &["--heartbeat-interval=20", "--election-timeout=200"]);
-    let mut place = with(place.clone(), "RESTORE_TARGET", target);
-    place.insert(0, ("AGE_IDENTITIES", key("old")));
+    let place = if place.private_keys.is_some() { place.clone() } else { place.with_keys(key("old")) };
     restore(&server, version, &place)?;
     server.spawn("new", &server.itself());
     server.until("serves", Probe::serves).await;
@@ -148,7 +169,7 @@ pub(crate) async fn restored(version: &str, place: &Env, target: &str) -> Result
 }
 
 /// The keys at `target`, as text.
-async fn keys_at(place: &Env, target: &str) -> Result<String, String> {
+async fn keys_at(place: &Place, target: &str) -> Result<String, String> {
     let server = restored(version("3.6"), place, target).await?;
     let keys = read(&server.raw().await, 0)
         .await

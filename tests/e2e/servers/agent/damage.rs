@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{
     server::{Server, has, version},
-    support::{Folder, fill, restore, save, shell, volume, with},
+    support::{Folder, PASSWORD, USERNAME, fill, restore, save, shell, volume},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,15 +47,13 @@ async fn a_snapshot_with_authentication_on_is_restored_only_into_a_cluster_that_
     client.user_add("root", "secret", None).await.unwrap();
     client.user_grant_role("root", "root").await.unwrap();
     client.auth_enable().await.unwrap();
-    let mut place = volume(&folder.0, "");
-    place.extend([("ETCD_USERNAME", "root".to_owned()), ("ETCD_PASSWORD", "secret".to_owned())]);
+    let place = volume(&folder.0, "").with(USERNAME, "root").with(PASSWORD, "secret");
     save(&server, &place, "one", "uid-1").unwrap();
     let restored = Server::new(version("3.6"), "b", &[]);
-    let mut place = volume(&folder.0, "one.db");
+    let place = volume(&folder.0, "one.db");
     let refused = restore(&restored, version("3.6"), &place).unwrap_err();
     assert!(refused.contains("auth.enabled"), "{refused}");
-    place.push(("ETCD_USERNAME", "root".to_owned()));
-    restore(&restored, version("3.6"), &place).unwrap();
+    restore(&restored, version("3.6"), &place.with(USERNAME, "root")).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +64,7 @@ async fn a_snapshot_that_changes_on_its_volume_during_the_restore_is_refused() {
         save(&server, &volume(&folder.0, ""), name, name).unwrap();
     }
     let (restored, etcdutl) = (Server::new(version("3.6"), "b", &[]), folder.0.join("etcdutl"));
-    let place = with(volume(&folder.0, "source"), "ETCDUTL_PATH", etcdutl.to_str().unwrap());
+    let place = volume(&folder.0, "source").with("ETCDUTL_PATH", etcdutl.to_str().unwrap());
     for (change, causes) in [
         ("cp two.db new; mv new source", &["changed while it was read"][..]),
         ("echo damage | dd of=source seek=1 conv=notrunc", &["expected sha256", "does not match the hash"]),

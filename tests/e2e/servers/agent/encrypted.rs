@@ -5,10 +5,7 @@ use std::fs;
 use super::{
     bucket::Store,
     server::{Server, version},
-    support::{
-        Folder, check, delete, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume,
-        with,
-    },
+    support::{Folder, check, delete, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -28,8 +25,7 @@ async fn age_and_zstd_open_a_snapshot_with_any_of_its_keys() {
         assert!(said.contains(&sum[..64]), "{said} {sum}");
     }
     let restored = Server::new(version("3.6"), "b", &[]);
-    restore(&restored, version("3.6"), &with(store.at("prod/one.db.zst.age"), "AGE_IDENTITIES", &key("new")))
-        .unwrap();
+    restore(&restored, version("3.6"), &store.at("prod/one.db.zst.age").with_keys(key("new"))).unwrap();
     check(restored, 300, written).await;
 
     // The destination has changed since.
@@ -47,8 +43,7 @@ async fn a_missing_or_wrong_key_and_a_damaged_file_are_named() {
         &folder.0,
         &format!("age -e -i {} one.db >by-age; head -c -9 by-age >cut; mkdir empty", key("old")),
     );
-    let with_keys =
-        |file, keys: &str| with(with(volume(&folder.0, file), "AGE_IDENTITIES", keys), "AGE_SECRET", "keys");
+    let with_keys = |file, keys: &str| volume(&folder.0, file).with_keys(keys);
     // A Secret is a folder of files.
     restores(&with_keys("by-age", key("old").trim_end_matches("old.txt"))).unwrap();
     for (place, cause) in [
@@ -69,9 +64,10 @@ async fn a_missing_or_wrong_key_and_a_damaged_file_are_named() {
 async fn nothing_is_stored_in_clear_for_lack_of_a_good_recipient() {
     let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
     for (recipients, cause) in
-        [("", "needs recipients"), ("AGE-SECRET-KEY-1ABC", "recipient 1 is not a public key")]
+        [(vec![], "needs recipients"), (vec!["AGE-SECRET-KEY-1ABC".to_owned()], "recipient 1 is not a public key")]
     {
-        let place = with(packed_for(volume(&folder.0, ""), &[]), "AGE_RECIPIENTS", recipients);
+        let mut place = packed_for(volume(&folder.0, ""), &[]);
+        place.packing.recipients = Some(recipients);
         let refused = save(&server, &place, "one", "uid-1").unwrap_err();
         assert!(refused.contains(cause) && !refused.contains("AGE-SECRET"), "{refused}");
         assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 0);

@@ -4,6 +4,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Stdio};
 
 use etcd_operator_core::etcd::Probe;
+use etcd_operator_task::Task;
 use etcd_operator_testbed::ObjectStore;
 use sha2::{Digest, Sha256};
 use tokio::{
@@ -12,9 +13,10 @@ use tokio::{
 };
 
 use super::{
+    bucket::signed,
     proxy::{Held, Proxy, Step},
     server::{Server, version},
-    support::{Env, Folder, check, files, fill, restore, save, volume, with},
+    support::{Folder, Place, check, files, fill, in_image, member, restore, save, volume},
 };
 
 /// Keys of 1 kB each.
@@ -69,24 +71,12 @@ impl Rig {
         Self { server, written, to_etcd, store, endpoint, to_store, folder }
     }
 
-    fn bucket(&self, key: &str) -> Env {
-        let all = [
-            ("SNAPSHOT_DEST_KIND", "s3"),
-            ("S3_ENDPOINT", self.endpoint.as_str()),
-            ("S3_BUCKET", ObjectStore::BUCKET),
-            ("S3_KEY", key),
-            ("S3_FORCE_PATH_STYLE", "true"),
-            ("AWS_ACCESS_KEY_ID", ObjectStore::KEY),
-            ("AWS_SECRET_ACCESS_KEY", ObjectStore::SECRET),
-        ];
-        all.into_iter().map(|(name, value)| (name, value.to_owned())).collect()
+    fn bucket(&self, key: &str) -> Place {
+        signed(&self.endpoint).at(key)
     }
 
-    fn saving(&self, place: &Env, name: &str) -> Command {
-        let mut command = program("snapshot-agent", place);
-        command.env("ETCD_ENDPOINTS", format!("http://{}", self.server.client));
-        command.env("SNAPSHOT_NAME", name).env("SNAPSHOT_UID", "uid-1");
-        command
+    fn saving(&self, place: &Place, name: &str) -> Command {
+        program(place, &Task::Snapshot(place.snapshot(self.server.client, name, "uid-1")))
     }
 
     /// Runs the agent into `fault` at `step` of the traffic through `proxy`, and repairs the fault when the agent has failed.
@@ -120,7 +110,7 @@ impl Rig {
     }
 
     /// Checks that the next try leaves a whole snapshot in `file`, and reports that one.
-    fn saves(&self, place: &Env, name: &str, file: &Path) {
+    fn saves(&self, place: &Place, name: &str, file: &Path) {
         let said = save(&self.server, place, name, "uid-1").unwrap();
         let content = fs::read(file).unwrap();
         let (database, hash) = content.split_at(content.len() - 32);
@@ -130,9 +120,9 @@ impl Rig {
     }
 }
 
-fn program(verb: &str, place: &Env) -> Command {
-    let mut command = Command::new(etcd_operator_test_support::program("etcd-operator-agent"));
-    command.arg(verb).env_clear().envs(place.iter().cloned()).stdout(Stdio::piped()).kill_on_drop(true);
+fn program(place: &Place, task: &Task) -> Command {
+    let mut command = Command::from(place.command(task));
+    command.stdout(Stdio::piped()).kill_on_drop(true);
     command
 }
 
@@ -183,12 +173,11 @@ async fn a_database_that_was_not_read_to_its_end_is_stored_nowhere() {
     let mut rig = Rig::start().await;
     for fault in [Fault::AgentKilled, Fault::NetworkCut, Fault::MemberKilled] {
         let (folder, name) = (Folder::new(), format!("{fault:?}"));
-        let on_volume = with(volume(&folder.0, ""), "SNAPSHOT_DEST_KIND", "pvc");
         let stored = format!("{name}.db");
         for (place, file, step) in [
             (rig.bucket("early"), rig.store.file(&format!("early/{stored}")), Step::Bytes(0)),
             (rig.bucket(""), rig.store.file(&stored), MIDWAY),
-            (on_volume, folder.0.join(&stored), MIDWAY),
+            (volume(&folder.0, ""), folder.0.join(&stored), MIDWAY),
         ] {
             let (command, proxy) = (rig.saving(&place, &name), rig.to_etcd.clone());
             rig.fail(command, proxy, step, fault).await;
@@ -234,11 +223,10 @@ async fn a_restore_that_is_interrupted_at_any_step_leaves_no_data_to_start_on_an
     save(&rig.server, &rig.bucket(""), "one", "uid-1").unwrap();
     let (place, restored) = (rig.bucket("one.db"), Server::new(version("3.6"), "b", &[]));
     let (data, etcdutl) = (restored.data(), restored.beside("etcdutl"));
-    fs::create_dir_all(&data).unwrap();
+    let task = Task::Restore(place.restore(member(&restored)));
     for fault in [Fault::AgentKilled, Fault::StoreKilled, Fault::NetworkCut] {
         for step in DOWNLOAD {
-            let (mut command, proxy) = (program("restore-agent", &place), rig.to_store.clone());
-            command.env("ETCDUTL_PATH", &etcdutl).env("ETCD_DATA_DIR", &data);
+            let (command, proxy) = (program(&in_image(&place, version("3.6")), &task), rig.to_store.clone());
             rig.fail(command, proxy, step, fault).await;
             assert!(!data.join("member").exists());
         }
@@ -246,7 +234,7 @@ async fn a_restore_that_is_interrupted_at_any_step_leaves_no_data_to_start_on_an
 
     // The volume is full during the download, and then when etcdutl makes the log of 64 MB.
     for (kib, why) in [("100", "cannot write"), ("8192", "etcdutl failed")] {
-        let failed = restore(&restored, version("3.6"), &with(place.clone(), "LIMIT", kib)).unwrap_err();
+        let failed = restore(&restored, version("3.6"), &place.with("LIMIT", kib)).unwrap_err();
         assert!(failed.contains(why) && files(&data).is_empty(), "{failed}: {:?}", files(&data));
     }
 
@@ -256,8 +244,8 @@ async fn a_restore_that_is_interrupted_at_any_step_leaves_no_data_to_start_on_an
         "#!/bin/sh\n\"$REAL\" \"$@\" || exit\ncase \"$*\" in *--data-dir*) kill -KILL $PPID ;; esac\n";
     fs::write(&killer, script).unwrap();
     fs::set_permissions(&killer, fs::Permissions::from_mode(0o755)).unwrap();
-    let killed = with(place.clone(), "ETCDUTL_PATH", killer.to_str().unwrap());
-    restore(&restored, version("3.6"), &with(killed, "REAL", etcdutl.to_str().unwrap())).unwrap_err();
+    let killed = place.with("ETCDUTL_PATH", killer.to_str().unwrap());
+    restore(&restored, version("3.6"), &killed.with("REAL", etcdutl.to_str().unwrap())).unwrap_err();
     assert_eq!(files(&data), [".restore", ".snapshot.db"]);
     restore(&restored, version("3.6"), &place).unwrap();
 
@@ -273,9 +261,9 @@ fn a_restore_without_room_or_without_etcdutl_fails_before_it_copies() {
     let (folder, restored) = (Folder::new(), Server::new(version("3.6"), "b", &[]));
     // A sparse file of 4 TiB. The limit protects the disk if the check is lost.
     fs::File::create(folder.0.join("one.db")).unwrap().set_len(1 << 42).unwrap();
-    let place = with(volume(&folder.0, "one.db"), "LIMIT", "100");
+    let place = volume(&folder.0, "one.db").with("LIMIT", "100");
     let failed = restore(&restored, version("3.6"), &place).unwrap_err();
     assert!(failed.contains("MiB free, but 8388608 MiB are needed"), "{failed}");
-    let failed = restore(&restored, version("3.6"), &with(place, "ETCDUTL_PATH", "/dev/null")).unwrap_err();
+    let failed = restore(&restored, version("3.6"), &place.with("ETCDUTL_PATH", "/dev/null")).unwrap_err();
     assert!(failed.contains("The etcd image must contain etcdutl"), "{failed}");
 }

@@ -4,20 +4,25 @@ use std::fs;
 
 use etcd_client::{AlarmAction, AlarmType};
 use etcd_operator_core::etcd::Probe;
+use etcd_operator_task::{InPlace, variables};
 
 use super::{
     server::{Server, has, minors, version},
-    support::{Env, Folder, fill, fill_with, restore, save, volume, with},
+    support::{Folder, PASSWORD, Place, USERNAME, fill, fill_with, restore, save, volume},
 };
 
 const LEAST: i64 = 1_800_000_000_000_000;
 
-fn in_place(folder: &Folder, file: &str) -> Env {
-    with(volume(&folder.0, file), "RESTORE_REVISION", &LEAST.to_string())
+fn in_place(folder: &Folder, file: &str) -> Place {
+    with_quota(folder, file, u64::MAX)
+}
+
+fn with_quota(folder: &Folder, file: &str, quota: u64) -> Place {
+    Place { in_place: Some(InPlace { revision: LEAST.cast_unsigned(), quota }), ..volume(&folder.0, file) }
 }
 
 /// What the agent says of a restore into this minor version.
-fn attempt(minor: &str, place: &Env) -> Result<String, String> {
+fn attempt(minor: &str, place: &Place) -> Result<String, String> {
     let restored = Server::new(version(minor), "b", &[]);
     let said = restore(&restored, version(minor), place);
     assert_eq!(fs::read_dir(restored.data()).unwrap().count(), usize::from(said.is_ok()), "{said:?}");
@@ -30,7 +35,7 @@ async fn a_snapshot_begins_at_the_revision_that_is_asked_for_and_never_turns_aut
     fill(&server, 5).await;
     save(&server, &volume(&folder.0, ""), "one", "uid-1").unwrap();
     let place = in_place(&folder, "one.db");
-    let refused = attempt("3.6", &with(place.clone(), "ETCD_USERNAME", "root")).unwrap_err();
+    let refused = attempt("3.6", &place.with(USERNAME, "root")).unwrap_err();
     assert!(refused.contains("without authentication"), "{refused}");
     if has("3.5") {
         let refused = attempt("3.5", &place).unwrap_err();
@@ -69,12 +74,12 @@ async fn a_snapshot_is_refused_unless_the_operator_has_the_password_that_root_ha
     client.user_add("root", "then", None).await.unwrap();
     client.user_grant_role("root", "root").await.unwrap();
     client.auth_enable().await.unwrap();
-    save(&server, &with(volume(&folder.0, ""), "ETCD_PASSWORD", "then"), "one", "uid-1").unwrap();
-    let place = with(with(in_place(&folder, "one.db"), "ETCD_USERNAME", "root"), "ETCD_PASSWORD", "n0w");
+    save(&server, &volume(&folder.0, "").with(PASSWORD, "then"), "one", "uid-1").unwrap();
+    let place = in_place(&folder, "one.db").with(USERNAME, "root").with(PASSWORD, "n0w");
     let refused = attempt("3.6", &place).unwrap_err();
     assert!(refused.contains("root has another password") && !refused.contains("n0w"), "{refused}");
-    for variable in ["ETCD_PASSWORD", "ETCD_NEXT_PASSWORD", "ETCD_SPEC_PASSWORD"] {
-        attempt("3.6", &with(place.clone(), variable, "then")).unwrap();
+    for variable in [PASSWORD, variables::NEXT_PASSWORD, variables::SPEC_PASSWORD] {
+        attempt("3.6", &place.with(variable, "then")).unwrap();
     }
 }
 
@@ -87,7 +92,7 @@ async fn a_snapshot_is_refused_if_its_keys_exceed_the_quota_but_not_for_its_hist
             fill_with(&server, 20, 100_000).await;
         }
         save(&server, &volume(&folder.0, ""), "one", "uid-1").unwrap();
-        let under = |mib: u64| with(in_place(&folder, "one.db"), "QUOTA_BYTES", &(mib << 20).to_string());
+        let under = |mib: u64| with_quota(&folder, "one.db", mib << 20);
         let refused = attempt(minor, &under(2)).unwrap_err();
         assert!(refused.contains("the quota is 2 MiB") && refused.contains("quotaBackendBytes"), "{refused}");
         attempt(minor, &under(4)).unwrap();

@@ -8,6 +8,7 @@ mod continuous;
 mod damage;
 mod encrypted;
 mod faults;
+mod go_operator;
 mod in_place;
 mod packed;
 mod prefix;

@@ -4,8 +4,8 @@ use std::fs;
 
 use super::{
     bucket::Store,
-    server::{Server, version},
-    support::{Env, Folder, check, fill, fill_with, restore, save, shell, verify, volume, with},
+    server::{Server, binary, version},
+    support::{Folder, Place, check, fill, fill_with, restore, save, shell, verify, volume},
 };
 
 const KEYS: usize = 50;
@@ -19,14 +19,14 @@ async fn saved() -> (Folder, (i64, i64)) {
 }
 
 /// Lets `script` write the file `out`, whose name tells no format.
-fn pack(folder: &Folder, script: &str) -> Env {
+fn pack(folder: &Folder, script: &str) -> Place {
     shell(&folder.0, &format!("rm -rf out* d; mkdir d; {script}; [ -e out ] || mv out.zip out"));
     volume(&folder.0, "out")
 }
 
-fn restored(place: &Env) -> Result<Server, String> {
+fn restored(place: &Place) -> Result<Server, String> {
     let member = Server::new(version("3.6"), "b", &[]);
-    let outcome = restore(&member, version("3.6"), place);
+    let outcome = restore(&member, version("3.6"), &place.with("DATA", member.data().to_str().unwrap()));
     assert_eq!(fs::read_dir(member.data()).unwrap().count(), usize::from(outcome.is_ok()), "{outcome:?}");
     outcome.map(|_| member)
 }
@@ -35,8 +35,14 @@ fn restored(place: &Env) -> Result<Server, String> {
 async fn a_packed_snapshot_is_restored_from_a_volume_and_from_a_bucket() {
     let (folder, written) = saved().await;
     let store = Store::start(false).await;
-    // With it, the agent refuses any other content than that of one.db.
+    // With it, a sample restore refuses any other content than that of one.db.
     let checksum = format!("sha256:{}", shell(&folder.0, "sha256sum one.db | cut -c-64").trim());
+    let unpack = |place: &Place, script: &str| {
+        let sample = verify("3.6", &place.at(""), "", |task| {
+            (task.file, task.checksum) = ("out".into(), Some(checksum.clone()));
+        });
+        sample.and_then(|_| restored(place)).unwrap_or_else(|why| panic!("{script}: {why}"))
+    };
     let mut last = None;
     for script in [
         "gzip -c one.db >out",
@@ -60,19 +66,14 @@ async fn a_packed_snapshot_is_restored_from_a_volume_and_from_a_bucket() {
         "tar c --format=pax one.db.uid one.db | zstd >out",
         "cp one.db d; tar czf d/manifests.tar.gz one.db.uid; ln -s one.db d/latest; tar czf out d",
     ] {
-        let place = with(pack(&folder, script), "SNAPSHOT_CHECKSUM", &checksum);
-        last = Some(restored(&place).unwrap_or_else(|why| panic!("{script}: {why}")));
+        last = Some(unpack(&pack(&folder, script), script));
         // A zip archive is read with ranges. The other formats are one stream.
         if script.contains("out.zip") || script.contains("tar czf") {
             fs::copy(folder.0.join("out"), store.store.file("out")).unwrap();
-            let place = with(store.at("out"), "SNAPSHOT_CHECKSUM", &checksum);
-            restored(&place).unwrap_or_else(|why| panic!("{script}: {why}"));
+            unpack(&store.at("out"), script);
         }
     }
     check(last.unwrap(), KEYS, written).await;
-
-    shell(&folder.0, "gzip -c one.db >two.db");
-    verify(&Server::new(version("3.6"), "sample", &[]), &volume(&folder.0, ""), "two", &checksum).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,9 +112,9 @@ async fn a_snapshot_whose_unpacked_size_does_not_fit_is_refused_before_it_fills_
     fill_with(&server, 5, 1 << 20).await;
     save(&server, &volume(&folder.0, ""), "one", "uid-1").unwrap();
     let size = fs::metadata(folder.0.join("one.db")).unwrap().len().div_ceil(1 << 20);
-    let small = r#"unshare -rm sh -c 'mount -t tmpfs -o size=2m none "$ETCD_DATA_DIR" && exec "$@"' -"#;
+    let small = r#"unshare -rm sh -c 'mount -t tmpfs -o size=2m none "$DATA" && exec "$@"' -"#;
     for script in ["gzip -c one.db >out", "cat one.db | zstd >out", "zip out.zip one.db"] {
-        let refused = restored(&with(pack(&folder, script), "UNDER", small)).err().expect(script);
+        let refused = restored(&pack(&folder, script).with("UNDER", small)).err().expect(script);
         let why = format!("out, {size} MiB: the volume at");
         assert!(refused.contains("unpacked size") && refused.contains(&why), "{script}: {refused}");
         assert!(refused.contains("has 2 MiB free"), "{script}: {refused}");
@@ -129,7 +130,7 @@ async fn a_copy_of_a_members_database_is_restored_only_on_request_and_only_if_it
         save(&server, &volume(&folder.0, ""), "one", "uid-1").unwrap();
         server.kill();
         shell(&folder.0, &format!("cp -r {}/member .", server.data().display()));
-        let allowed = |place: Env| with(place, "RESTORE_ALLOW_MISSING_HASH", "true");
+        let allowed = |place: Place| Place { allow_missing_hash: true, ..place };
         let member = Server::new(version(minor), "b", &[]);
         let refused = restore(&member, version(minor), &volume(&folder.0, "member/snap/db")).unwrap_err();
         assert!(refused.contains("allowMissingHash: true"), "{refused}");
@@ -156,8 +157,7 @@ async fn a_copy_of_a_members_database_is_restored_only_on_request_and_only_if_it
 #[tokio::test(flavor = "multi_thread")]
 async fn etcdutl_and_etcd_are_found_in_path() {
     let (folder, _) = saved().await;
-    let scratch = Server::new(version("3.6"), "sample", &[]);
-    let path = format!("/no/such/folder:{}", scratch.beside("etcd").parent().unwrap().display());
-    let place = with(with(with(volume(&folder.0, ""), "ETCDUTL_PATH", ""), "ETCD_PATH", ""), "PATH", &path);
-    verify(&scratch, &place, "one", "").unwrap();
+    let path = format!("/no/such/folder:{}", binary(version("3.6")).parent().unwrap().display());
+    let place = volume(&folder.0, "").with_all(&[("ETCDUTL_PATH", ""), ("ETCD_PATH", ""), ("PATH", &path)]);
+    verify("3.6", &place, "one", |_| {}).unwrap();
 }

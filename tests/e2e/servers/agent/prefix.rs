@@ -6,30 +6,38 @@ use std::{collections::BTreeMap, fs};
 
 use etcd_client::{Client, GetOptions, PutOptions};
 use etcd_operator_etcd::{ClusterAccess, Entry};
-use serde_json::Value;
+use etcd_operator_task::{Artifact, Cause, ClientTlsMode, Content, ExistingKeys, Origin, RestorePrefix, Snapshot, Task};
 use sha2::{Digest, Sha256};
 
 use super::{
     server::{Server, minors, version},
-    support::{self, Env, Folder, volume},
+    support::{self, Folder, PASSWORD, Place, origin, prefix_request, read_artifact, restore_prefix, volume},
 };
 
-const REPLACE: (&str, &str) = ("EXISTING_KEYS", "Replace");
-const SMALL_REQUESTS: (&str, &str) = ("MAX_REQUEST_BYTES", "65536");
+/// A difference from the usual task.
+type Change<'a> = &'a dyn Fn(&mut RestorePrefix);
 
-type More<'a> = &'a [(&'static str, &'a str)];
+const REPLACE: Change<'_> = &|task| task.existing_keys = ExistingKeys::Replace;
+const SMALL_REQUESTS: Change<'_> = &|task| task.limits.request = 65_536;
+
+/// Another source in the same folder.
+fn from_file(name: &str) -> impl Fn(&mut RestorePrefix) {
+    move |task| *task.source.store.path_mut() = name.into()
+}
 
 /// An etcd that tenants share, and a folder for the file `one.db`.
 struct Shared {
     server: Server,
     client: Client,
     folder: Folder,
+    /// What the agent logs in with. Empty if it does not.
+    password: &'static str,
 }
 
 impl Shared {
     async fn start(minor: &str, flags: &[&str]) -> Self {
         let server = Server::seed(version(minor), flags).await;
-        Self { client: server.raw().await, server, folder: Folder::new() }
+        Self { client: server.raw().await, server, folder: Folder::new(), password: "" }
     }
 
     async fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
@@ -57,36 +65,29 @@ impl Shared {
         self.client.kv_client().get("any", None).await.unwrap().header().unwrap().revision()
     }
 
-    /// Of two variables with one name, the later counts.
-    fn settings(&self, path: &str, own: More<'_>, more: More<'_>) -> Env {
-        let env = support::changed(volume(&self.folder.0, path), &[own, more].concat());
-        support::with(env, "ETCD_ENDPOINTS", &format!("http://{}", self.server.client))
+    fn place(&self, path: &str) -> Place {
+        volume(&self.folder.0, path).with(PASSWORD, self.password)
     }
 
-    fn save(&self, prefix: &str, more: More<'_>) -> Result<Value, String> {
-        let own = [
-            ("KEY_PREFIX", prefix),
-            ("SNAPSHOT_NAME", "one"),
-            ("SNAPSHOT_UID", "s"),
-            ("SNAPSHOT_DEST_KIND", "pvc"),
-        ];
-        run("save-prefix", self.settings("", &own, more))
+    fn save(&self, prefix: &str) -> Result<Artifact, String> {
+        self.save_with(prefix, |_| {})
     }
 
-    fn restore(&self, uid: &str, prefix: &str, more: More<'_>) -> Result<Value, String> {
-        run("restore-prefix", self.request(uid, prefix, more))
+    fn save_with(&self, prefix: &str, change: impl FnOnce(&mut Snapshot)) -> Result<Artifact, String> {
+        let (place, content) = (self.place(""), Content::Prefix(prefix.into()));
+        let mut task = Snapshot { content, ..place.snapshot(self.server.client, "one", "s") };
+        change(&mut task);
+        read_artifact(&place.run(&Task::Snapshot(task)))
     }
 
-    fn request(&self, uid: &str, prefix: &str, more: More<'_>) -> Env {
-        let own = [
-            ("RESTORE_UID", uid),
-            ("RESTORE_CREATED", "100"),
-            ("KEY_PREFIX", prefix),
-            ("MAX_DATABASE_BYTES", "2147483648"),
-            ("MAX_REQUEST_BYTES", "1572864"),
-            ("MAX_TXN_OPS", "128"),
-        ];
-        self.settings("one.db", &own, more)
+    fn restore(&self, uid: &str, prefix: &str, more: &[Change<'_>]) -> Result<Artifact, String> {
+        read_artifact(&restore_prefix(&self.place(""), self.request(uid, prefix, more)))
+    }
+
+    fn request(&self, uid: &str, prefix: &str, more: &[Change<'_>]) -> RestorePrefix {
+        let mut task = prefix_request(&self.server, &self.place("one.db"), uid, prefix);
+        more.iter().for_each(|change| change(&mut task));
+        task
     }
 
     /// One with a file that [`Self::interrupt`] leaves half restored.
@@ -94,12 +95,12 @@ impl Shared {
         let etcd = Self::start("3.6", &["--max-request-bytes=65536"]).await;
         etcd.fill("/a/", 150, 10).await;
         etcd.fill("/a/large", 4, 65_400).await;
-        etcd.save("/a/", &[]).unwrap();
+        etcd.save("/a/").unwrap();
         etcd
     }
 
     /// The agent does not know the limit, so etcd takes the small keys and refuses a large key together with the progress.
-    async fn interrupt(&self, uid: &str, prefix: &str, more: More<'_>) {
+    async fn interrupt(&self, uid: &str, prefix: &str, more: &[Change<'_>]) {
         fails(self.restore(uid, prefix, more), &["status: 1", "request is too large"]);
         // It follows the transactions that were still in flight.
         self.put("tick", "").await;
@@ -107,16 +108,8 @@ impl Shared {
     }
 }
 
-/// The artifact, or the exit code and why there is none. Each attempt has a new scratch folder, like a new Pod.
-fn run(command: &str, env: Env) -> Result<Value, String> {
-    let scratch = Folder::new();
-    let output = support::agent(command, &[support::with(env, "SCRATCH_DIR", scratch.0.to_str().unwrap())]);
-    let why = format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).ok().ok_or(why)
-}
-
 #[track_caller]
-fn fails(outcome: Result<Value, String>, words: &[&str]) {
+fn fails(outcome: Result<Artifact, String>, words: &[&str]) {
     let why = outcome.unwrap_err();
     assert!(words.iter().all(|word| why.contains(*word)), "{words:?}: {why}");
 }
@@ -125,7 +118,7 @@ fn fails(outcome: Result<Value, String>, words: &[&str]) {
 async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_touched() {
     for minor in minors() {
         let mut etcd = Shared::start(minor, &["--max-txn-ops=8"]).await;
-        let few = ("MAX_TXN_OPS", "8");
+        let few: Change<'_> = &|task| task.limits.operations = 8;
         let neighbours = ["/a", "/a.", "/a0", "/ab/key"];
         for key in neighbours {
             etcd.put(key, "theirs").await;
@@ -138,14 +131,14 @@ async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_tou
             etcd.client.put(key, "leased", Some(PutOptions::new().with_lease(lease))).await.unwrap();
         }
         let (saved, revision) = (etcd.under("/a/").await, etcd.revision().await);
-        fails(etcd.save("/a", &[]), &["ends with a slash"]);
-        fails(etcd.save("/typo/", &[]), &["no key under /typo/"]);
-        let artifact = etcd.save("/a/", &[]).unwrap();
-        assert_eq!((artifact["keys"].as_i64(), artifact["revision"].as_i64()), (Some(44), Some(revision)));
+        fails(etcd.save("/a"), &["ends with a slash"]);
+        fails(etcd.save("/typo/"), &["no key under /typo/"]);
+        let artifact = etcd.save("/a/").unwrap();
+        assert_eq!((artifact.keys, artifact.revision), (Some(44), Some(revision)));
         etcd.put("/a/0001", "changed").await;
         etcd.put("/a/later", "new").await;
-        assert_eq!(etcd.save("/a/", &[]).unwrap()["checksum"], artifact["checksum"], "its answer was lost");
-        fails(etcd.save("/a/", &[("SNAPSHOT_UID", "other")]), &["does not belong"]);
+        assert_eq!(etcd.save("/a/").unwrap().checksum, artifact.checksum, "its answer was lost");
+        fails(etcd.save_with("/a/", |task| task.uid = "other".into()), &["does not belong"]);
 
         fails(etcd.restore("r1", "/a/", &[few]), &["status: 0", "45 keys under /a/", "Nothing was changed"]);
         assert_eq!(etcd.revision().await, revision + 2);
@@ -174,12 +167,12 @@ async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_tou
 async fn a_damaged_file_is_refused_by_name_before_any_write_and_a_good_one_starts_no_member() {
     let etcd = Shared::start("3.6", &[]).await;
     etcd.fill("/a/", 200, 100).await;
-    let artifact = etcd.save("/a/", &[]).unwrap();
+    let artifact = etcd.save("/a/").unwrap();
     let file = etcd.folder.0.join("one.db");
     let good = fs::read(&file).unwrap();
     let (body, hash) = good.split_at(good.len() - 32);
     assert_eq!(Sha256::digest(body)[..], *hash);
-    assert_eq!(artifact["checksum"].as_str().unwrap(), format!("sha256:{:x}", Sha256::digest(&good)));
+    assert_eq!(artifact.checksum, format!("sha256:{:x}", Sha256::digest(&good)));
     // The documented format, up to the first value.
     let numbers = |all: &[u64]| all.iter().flat_map(|n| n.to_be_bytes()).collect::<Vec<u8>>();
     let head = [b"etcd-prefix-keys v1\n".to_vec(), numbers(&[201, 200, 3]), b"/a/".to_vec()].concat();
@@ -224,11 +217,11 @@ async fn an_interrupted_restore_is_finished_by_the_next_try_unless_a_later_one_t
     let etcd = Shared::with_small_requests().await;
     etcd.interrupt("b", "/b/", &[]).await;
     etcd.interrupt("bc", "/bc/", &[REPLACE]).await;
-    for (uid, prefix, word) in [("b", "/b/", "Refuse"), ("bc", "/bc/", "Replace")] {
+    for (uid, prefix, existing) in [("b", "/b/", ExistingKeys::Refuse), ("bc", "/bc/", ExistingKeys::Replace)] {
         let before = etcd.revision().await;
-        let full = [SMALL_REQUESTS, ("MAX_DATABASE_BYTES", "1000")];
+        let full: [Change<'_>; 2] = [SMALL_REQUESTS, &|task| task.limits.database = 1_000];
         fails(etcd.restore(uid, prefix, &full), &["status: 1", "quotaBackendBytes"]);
-        etcd.restore(uid, prefix, &[SMALL_REQUESTS, ("EXISTING_KEYS", word)]).unwrap();
+        etcd.restore(uid, prefix, &[SMALL_REQUESTS, &|task| task.existing_keys = existing]).unwrap();
         assert!(etcd.under(prefix).await == etcd.under("/a/").await, "{prefix}");
         assert!(etcd.pair(&format!("{prefix}0000")).await.mod_revision() <= before, "it began again");
     }
@@ -249,16 +242,16 @@ async fn a_restore_whose_keys_or_file_changed_meanwhile_is_never_complete() {
     assert_eq!(etcd.pair("/b/0140").await.value(), b"a client's");
     etcd.client.delete("/c/0000", None).await.unwrap();
     fails(etcd.restore("c", "/c/", &[SMALL_REQUESTS]), &["a client changed keys"]);
-    etcd.save("/a/", &[("SNAPSHOT_NAME", "two")]).unwrap();
-    fails(etcd.restore("d", "/d/", &[SMALL_REQUESTS, ("PVC_SUBPATH", "two.db")]), &["has changed since"]);
+    etcd.save_with("/a/", |task| task.name = "two".into()).unwrap();
+    fails(etcd.restore("d", "/d/", &[SMALL_REQUESTS, &from_file("two.db")]), &["has changed since"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_git_creates_again_overwrites_no_live_key() {
     let etcd = Shared::start("3.6", &[]).await;
     etcd.put("/a/k", "saved").await;
-    etcd.save("/a/", &[]).unwrap();
-    let restore = |uid, name| etcd.restore(uid, "/a/", &[REPLACE, ("RESTORE_NAME", name)]);
+    etcd.save("/a/").unwrap();
+    let restore = |uid, name: &str| etcd.restore(uid, "/a/", &[REPLACE, &|task| task.name = name.into()]);
     restore("1", "back").unwrap();
     etcd.put("/a/k", "live").await;
     fails(restore("2", "back"), &["choose another name", "Nothing was changed"]);
@@ -271,25 +264,29 @@ async fn a_restore_that_git_creates_again_overwrites_no_live_key() {
 async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
     let etcd = Shared::start("3.6", &[]).await;
     etcd.fill("/a/", 3, 10).await;
-    etcd.save("/a/", &[]).unwrap();
+    etcd.save("/a/").unwrap();
     etcd.restore("second", "/a/", &[REPLACE]).unwrap();
     etcd.put("/a/later", "acknowledged").await;
-    let (before, older) = (etcd.revision().await, [REPLACE, ("RESTORE_CREATED", "99")]);
+    let before = etcd.revision().await;
+    let older: [Change<'_>; 2] = [REPLACE, &|task| task.created = 99];
     fails(etcd.restore("first", "/a/", &older), &["status: 0", "a newer", "Nothing was changed"]);
     assert_eq!(etcd.revision().await, before + 1, "only the start is recorded");
     etcd.restore("elsewhere", "/b/", &older).unwrap();
-    etcd.restore("third", "/a/", &[REPLACE, ("RESTORE_CREATED", "101")]).unwrap();
+    etcd.restore("third", "/a/", &[REPLACE, &|task| task.created = 101]).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_restore_does_not_begin_and_one_that_has_begun_is_finished() {
     let etcd = Shared::with_small_requests().await;
     // The years 2001 and 2100.
-    let [past, future] = ["1000000000", "4102444800"].map(|time| ("RESTORE_EXPIRES", time));
+    let past: Change<'_> = &|task| task.expires = Some(1_000_000_000);
+    let future: Change<'_> = &|task| task.expires = Some(4_102_444_800);
     etcd.put("/b/later", "acknowledged").await;
     let before = etcd.revision().await;
     let late = [SMALL_REQUESTS, REPLACE, past];
-    fails(etcd.restore("late", "/b/", &late), &["status: 0", "expired", "Nothing was changed"]);
+    let attempt = restore_prefix(&etcd.place(""), etcd.request("late", "/b/", &late));
+    fails(read_artifact(&attempt), &["status: 0", "expired", "Nothing was changed"]);
+    assert_eq!(attempt.cause(), Some(Cause::Expired));
     assert_eq!(etcd.revision().await, before);
 
     etcd.interrupt("begun", "/b/", &[REPLACE, future]).await;
@@ -303,12 +300,12 @@ async fn copies_are_refused_before_the_cluster_reaches_its_quota() {
     let etcd = Shared::start("3.6", &["--quota-backend-bytes=4000000"]).await;
     // The size that wastes most of a page.
     etcd.fill("/a/", 200, 2_050).await;
-    etcd.save("/a/", &[]).unwrap();
+    etcd.save("/a/").unwrap();
     for n in 0..10 {
         // Makes etcd commit, so that it reports the size that its file has.
         etcd.client.maintenance_client().hash().await.unwrap();
         let before = etcd.revision().await;
-        let outcome = etcd.restore(&n.to_string(), &format!("/{n}/"), &[("MAX_DATABASE_BYTES", "4000000")]);
+        let outcome = etcd.restore(&n.to_string(), &format!("/{n}/"), &[&|task| task.limits.database = 4_000_000]);
         if let Err(why) = outcome {
             assert!(n > 0 && why.contains("quotaBackendBytes"), "{n}: {why}");
             assert!(why.contains("Nothing was changed") && etcd.revision().await == before, "{why}");
@@ -326,14 +323,15 @@ async fn values_at_the_request_limit_come_back_with_authentication_on() {
     etcd.client.user_add("root", "secret", None).await.unwrap();
     etcd.client.user_grant_role("root", "root").await.unwrap();
     etcd.client.auth_enable().await.unwrap();
-    let root = ("ETCD_PASSWORD", "secret");
-    etcd.save("/a/", &[root]).unwrap();
-    fails(etcd.restore("r", "/b/", &[SMALL_REQUESTS]), &["authentication failed"]);
+    etcd.password = "secret";
+    etcd.save("/a/").unwrap();
+    let without_login = restore_prefix(&volume(&etcd.folder.0, ""), etcd.request("r", "/b/", &[SMALL_REQUESTS]));
+    fails(read_artifact(&without_login), &["authentication failed"]);
     fails(
-        etcd.restore("r", "/longer/", &[root, SMALL_REQUESTS]),
+        etcd.restore("r", "/longer/", &[SMALL_REQUESTS]),
         &["maxRequestBytes", "Nothing was changed"],
     );
-    etcd.restore("r", "/b/", &[root, SMALL_REQUESTS]).unwrap();
+    etcd.restore("r", "/b/", &[SMALL_REQUESTS]).unwrap();
     let endpoint = format!("--endpoints={}", etcd.server.client);
     etcd.server.tool("etcdctl", &[&endpoint, "--user=root:secret", "auth", "disable"]);
     assert!(etcd.under("/b/").await == etcd.under("/a/").await);
@@ -392,18 +390,19 @@ async fn the_stored_file_of_format_1_is_restored() {
 async fn protected_keys_do_not_reach_a_prefix_of_a_cluster_that_protects_less() {
     let mut etcd = Shared::start("3.6", &["--bcrypt-cost=4"]).await;
     etcd.put("/a/secret", "1").await;
-    etcd.save("/a/", &[("CLUSTER_CLIENT_TLS", "Mutual")]).unwrap();
-    let (plain, mutual) = (("RESTORE_CLIENT_TLS", "None"), ("RESTORE_CLIENT_TLS", "Mutual"));
+    let protected = Origin { client_tls: ClientTlsMode::Mutual, ..origin("ns/db") };
+    etcd.save_with("/a/", |task| task.origin = Some(protected)).unwrap();
+    let plain: Change<'_> = &|task| task.source.client_tls = Some(ClientTlsMode::None);
+    let mutual: Change<'_> = &|task| task.source.client_tls = Some(ClientTlsMode::Mutual);
     fails(etcd.restore("r", "/b/", &[plain]), &["is from a cluster with TLS"]);
     etcd.restore("r", "/b/", &[mutual]).unwrap();
 
     etcd.client.user_add("root", "secret", None).await.unwrap();
     etcd.client.user_grant_role("root", "root").await.unwrap();
     etcd.client.auth_enable().await.unwrap();
-    let place = support::with(volume(&etcd.folder.0, ""), "ETCD_PASSWORD", "secret");
-    support::save(&etcd.server, &place, "whole", "w").unwrap();
+    support::save(&etcd.server, &etcd.place("").with(PASSWORD, "secret"), "whole", "w").unwrap();
     let open = Shared { folder: etcd.folder, ..Shared::start("3.6", &[]).await };
-    let snapshot = ("PVC_SUBPATH", "whole.db");
+    let snapshot: Change<'_> = &from_file("whole.db");
     fails(open.restore("r", "/a/", &[snapshot, mutual]), &["is from a cluster with authentication"]);
     open.restore("r", "/a/", &[snapshot]).unwrap();
 }

@@ -6,21 +6,24 @@ use std::{fs, process::Command};
 
 use etcd_client::{AlarmAction, AlarmType, Compare, CompareOp, GetOptions, MemberAddOptions, Txn, TxnOp};
 use etcd_operator_core::etcd::Probe;
+use etcd_operator_task::{Cause, Outcome, RUN, RaiseRevision, Task, variables};
 use etcd_operator_test_support::program;
 use etcd_operator_testbed::eventually;
 
 use super::{
     server::{Server, version},
-    support::{Folder, check, fill, restore, save, shell, volume, with},
+    support::{Attempt, Folder, TERMINATION_LOG, check, fill, restore, save, shell, volume},
     watcher::news,
 };
 
 /// The agent for the data of `survivor`, which is stopped.
-fn agent(survivor: &Server) -> Command {
+fn agent(survivor: &Server, cluster_id: Option<String>) -> Command {
     let metrics = etcd_operator_testbed::reserve_port([127, 0, 0, 1]).unwrap();
     let mut agent = Command::new(program("etcd-operator-agent"));
     agent
-        .arg("raise-revision")
+        .env(variables::TASK, Task::RaiseRevision(RaiseRevision { cluster_id }).encode())
+        .env(TERMINATION_LOG, "/dev/null")
+        .arg(RUN)
         .arg(survivor.beside("etcd"))
         .arg(format!("--name={}", survivor.name))
         .arg(format!("--data-dir={}", survivor.data().display()))
@@ -32,15 +35,9 @@ fn agent(survivor: &Server) -> Command {
     agent
 }
 
-/// Runs the agent, and returns what it said. Err if it fails.
-fn try_raise(survivor: &Server) -> Result<String, String> {
-    let output = agent(survivor).output().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
-}
-
+/// Runs the agent, and returns what it said.
 pub(super) fn raise(survivor: &Server) -> String {
-    try_raise(survivor).unwrap()
+    Attempt::run(agent(survivor, None)).message().unwrap()
 }
 
 fn revision(said: &str) -> i64 {
@@ -145,8 +142,11 @@ async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does() {
     survivor.kill();
     assert!(revision(&raise(&survivor)) > 1_000_000_000);
     fs::remove_dir_all(survivor.data()).unwrap();
-    let said = try_raise(&survivor).unwrap_err();
-    assert!(said.contains("not raised: etcd exited before it was ready: discovery failed"), "{said}");
+    let Attempt { output, outcome } = Attempt::run(agent(&survivor, None));
+    let Some(Outcome::Failed(error)) = outcome else { panic!("{output:?}") };
+    assert_eq!((output.status.code(), error.cause), (Some(1), Cause::Transient));
+    assert!(error.message.starts_with("etcd exited before it was ready: discovery failed"), "{error:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(&error.message), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,7 +161,7 @@ async fn a_restore_raises_the_revision_although_etcdutl_3_5_has_no_flag_for_it()
     fs::write(folder.0.join("script"), script).unwrap();
     shell(&folder.0, "install script etcdutl");
     let restored = Server::new(version("3.5"), "b", &[]);
-    let source = with(volume(&folder.0, "a.db"), "ETCDUTL_PATH", &tool.display().to_string());
+    let source = volume(&folder.0, "a.db").with("ETCDUTL_PATH", &tool.display().to_string());
     restore(&restored, version("3.5"), &source).unwrap();
     check(restored, 3, written).await;
 }

@@ -2,55 +2,57 @@
 
 use std::fs;
 
+use etcd_operator_task::{
+    Trust,
+    variables::{AWS_KEY_ID, AWS_SECRET_KEY, AWS_SESSION_TOKEN, STORE_CA},
+};
 use etcd_operator_testbed::ObjectStore;
 
 use super::{
     bucket::Store,
     front::Front,
     server::{Server, version},
-    support::{Folder, changed, delete, restores, save, volume, with},
+    support::{Folder, delete, restores, save, volume},
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_endpoints_and_buckets_work_as_people_type_them() {
     let (plain, tls) = (Store::start(false).await, Store::start(true).await);
     let server = Server::seed(version("3.6"), &[]).await;
-    let ca = &tls.at("").into_iter().find(|(name, _)| *name == "S3_CA").unwrap().1;
-    let (id, secret) = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY");
-    let cases: [(&Store, &[(&str, &str)]); 10] = [
-        (&plain, &[(id, "key\n"), (secret, "secret\n"), ("AWS_SESSION_TOKEN", "\n"), ("S3_CA", "\n")]),
-        (&plain, &[(id, "\u{feff}key\r\n"), (secret, " secret \r\n"), ("S3_REGION", " us-east-1\n")]),
-        (&tls, &[("S3_CA", &format!("\n  {}", ca.replace('\n', " \r\n  ")))]),
-        (&plain, &[]),
-        (&plain, &[("S3_ENDPOINT", &format!(" HTTP://LocalHost:{}//\n", plain.store.address().port()))]),
-        (&plain, &[("S3_ENDPOINT", &format!("http://[::ffff:127.0.0.1]:{}", plain.store.address().port()))]),
-        (&tls, &[("S3_ENDPOINT", &tls.store.address().to_string())]),
-        (&plain, &[("S3_BUCKET", " backups\n")]),
-        (&plain, &[("S3_BUCKET", "s3://backups/")]),
-        (&plain, &[("S3_BUCKET", "Backups")]),
+    let [usual, secure] = [&plain, &tls].map(|store| store.at("").with_s3(|s3| s3.force_path_style = false));
+    let (id, secret, port) = (AWS_KEY_ID, AWS_SECRET_KEY, plain.store.address().port());
+    let in_bucket = |name: &str| usual.with_s3(|s3| s3.bucket = name.into());
+    let in_region = usual.with_s3(|s3| s3.region = Some(" us-east-1\n".into()));
+    let mut cases = vec![
+        (&plain, usual.with_all(&[(id, "key\n"), (secret, "secret\n"), (AWS_SESSION_TOKEN, "\n"), (STORE_CA, "\n")])),
+        (&plain, in_region.with_all(&[(id, "\u{feff}key\r\n"), (secret, " secret \r\n")])),
+        (&tls, secure.with(STORE_CA, &format!("\n  {}", tls.ca.replace('\n', " \r\n  ")))),
+        (&plain, usual.clone()),
+        (&plain, usual.with_endpoint(&format!(" HTTP://LocalHost:{port}//\n"))),
+        (&tls, secure.with_endpoint(&tls.store.address().to_string())),
+        (&plain, in_bucket(" backups\n")),
+        (&plain, in_bucket("s3://backups/")),
+        (&plain, in_bucket("Backups")),
     ];
-    for (n, (store, changes)) in cases.into_iter().enumerate() {
-        let has_ipv6 = std::path::Path::new("/proc/net/if_inet6").exists();
-        if !has_ipv6 && changes.iter().any(|(_, value)| value.contains('[')) {
-            continue;
-        }
-        let place = changed(with(store.at(""), "S3_FORCE_PATH_STYLE", "false"), changes);
-        let said =
-            save(&server, &place, &n.to_string(), "uid-1").unwrap_or_else(|why| panic!("{changes:?}: {why}"));
+    if std::path::Path::new("/proc/net/if_inet6").exists() {
+        cases.push((&plain, usual.with_endpoint(&format!("http://[::ffff:127.0.0.1]:{port}"))));
+    }
+    for (n, (store, place)) in cases.into_iter().enumerate() {
+        let said = save(&server, &place, &n.to_string(), "uid-1").unwrap_or_else(|why| panic!("{place:?}: {why}"));
         assert!(said.contains(&format!("uri=\"s3://backups/{n}.db\"")), "{said}");
-        assert!(store.store.file(&format!("{n}.db")).exists(), "{changes:?}");
+        assert!(store.store.file(&format!("{n}.db")).exists(), "{place:?}");
         delete(&place, &n.to_string(), "uid-1", "").unwrap();
-        assert!(!store.store.file(&format!("{n}.db")).exists(), "{changes:?}");
+        assert!(!store.store.file(&format!("{n}.db")).exists(), "{place:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_private_ca_is_trusted_from_its_file_and_verification_can_be_skipped() {
     let (store, folder) = (Store::start(true).await, Folder::new());
-    let (ca, place): (Vec<_>, Vec<_>) = store.at("").into_iter().partition(|(name, _)| *name == "S3_CA");
-    let reach = |name, value: &str| delete(&with(place.clone(), name, value), "one", "uid-1", "");
+    let place = store.at("").with(STORE_CA, "");
+    let reach = |trust| delete(&place.with_s3(|s3| s3.trust = trust), "one", "uid-1", "");
     let file = folder.0.join("ca.crt");
-    let from_file = || reach("S3_CA_FILE", file.to_str().unwrap());
+    let from_file = || reach(Trust::CaFile(file.clone()));
     assert!(from_file().unwrap_err().contains("s3.caSecretRef names does not exist"));
     fs::write(&file, "0\u{82}").unwrap();
     assert!(from_file().unwrap_err().contains("no certificate in PEM"));
@@ -58,11 +60,11 @@ async fn a_private_ca_is_trusted_from_its_file_and_verification_can_be_skipped()
     fs::write(&file, &other).unwrap();
     assert!(from_file().unwrap_err().contains("no trusted CA"));
     // Larger than a variable may be, as a system's bundle is, and cut off.
-    let bundle = format!("\u{feff}{}{}{}", other.repeat(400), ca[0].1, &other[..100]);
+    let bundle = format!("\u{feff}{}{}{}", other.repeat(400), store.ca, &other[..100]);
     fs::write(&file, bundle.replace('\n', "\r\n")).unwrap();
     from_file().unwrap();
-    reach("S3_INSECURE_SKIP_TLS_VERIFY", "true").unwrap();
-    assert!(reach("S3_INSECURE_SKIP_TLS_VERIFY", "false").unwrap_err().contains("no trusted CA"));
+    reach(Trust::AnyCertificate).unwrap();
+    assert!(reach(Trust::Usual).unwrap_err().contains("no trusted CA"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,7 +99,7 @@ async fn a_snapshot_is_restored_by_the_key_in_its_uri_and_by_the_key_that_was_ty
     })
     .await;
     for key in ["/prod/one.db", "a//b c/one.db", "/one.db"] {
-        let said = restores(&with(store.at(key), "S3_ENDPOINT", &aws.url)).unwrap();
+        let said = restores(&store.at(key).with_endpoint(&aws.url)).unwrap();
         assert!(said.contains(&format!("s3://backups/{key} is restored")), "{said}");
     }
 }
@@ -106,33 +108,32 @@ async fn a_snapshot_is_restored_by_the_key_in_its_uri_and_by_the_key_that_was_ty
 async fn a_setting_that_cannot_work_is_named_and_no_secret_is_shown() {
     let store = Store::start(false).await;
     let (address, long) = (store.store.address(), "ü".repeat(12_000));
-    for (name, value, why) in [
-        ("AWS_ACCESS_KEY_ID", "key\nhunter2", "AWS_ACCESS_KEY_ID is not one line"),
-        ("AWS_SESSION_TOKEN", "a\rhunter2", "AWS_SESSION_TOKEN is not one line"),
-        ("AWS_SECRET_ACCESS_KEY", "\n", "AWS_SECRET_ACCESS_KEY is empty"),
-        ("S3_CA", "-----BEGIN CERTIFICATE-----\n!\n", "ca.crt in the credentials Secret"),
-        ("S3_REGION", "us\neast", "s3.region"),
-        ("S3_ENDPOINT", "http://", "s3.endpoint"),
-        ("S3_ENDPOINT", " ", "s3.endpoint"),
-        ("S3_ENDPOINT", "http://me:hunter2@127.0.0.1:99999", "invalid port"),
-        ("S3_ENDPOINT", "http://[::1", "invalid IPv6"),
-        ("S3_ENDPOINT", &format!("http://{address}/?a=b"), "has a query"),
-        ("S3_ENDPOINT", &format!("ftp://{address}"), "another scheme"),
-        ("S3_ENDPOINT", "s3://backups", "names the bucket"),
-        ("S3_ENDPOINT", &address.to_string(), "begin s3.endpoint with http://"),
-        ("S3_BUCKET", "my backups", "s3.bucket"),
-        ("S3_BUCKET", "..", "s3.bucket"),
-        ("S3_BUCKET", "https://backups", "s3.bucket"),
-        ("S3_KEY", "a/../../b", "must not have \"..\""),
-        ("S3_KEY", "s3://other/a", "names the bucket \"other\""),
-        ("S3_KEY", &long, "too long"),
-        ("HTTPS_PROXY", "socks5://me:hunter2@127.0.0.1", "HTTPS_PROXY is not the URL of an HTTP proxy"),
+    let place = store.at("");
+    let in_bucket = |name: &str| place.with_s3(|s3| s3.bucket = name.into());
+    for (wrong, why) in [
+        (place.with(AWS_KEY_ID, "key\nhunter2"), "AWS_ACCESS_KEY_ID is not one line"),
+        (place.with(AWS_SESSION_TOKEN, "a\rhunter2"), "AWS_SESSION_TOKEN is not one line"),
+        (place.with(AWS_SECRET_KEY, "\n"), "AWS_SECRET_ACCESS_KEY is empty"),
+        (place.with(STORE_CA, "-----BEGIN CERTIFICATE-----\n!\n"), "ca.crt in the credentials Secret"),
+        (place.with_s3(|s3| s3.region = Some("us\neast".into())), "s3.region"),
+        (place.with_endpoint("http://"), "s3.endpoint"),
+        (place.with_endpoint(" "), "s3.endpoint"),
+        (place.with_endpoint("http://me:hunter2@127.0.0.1:99999"), "invalid port"),
+        (place.with_endpoint("http://[::1"), "invalid IPv6"),
+        (place.with_endpoint(&format!("http://{address}/?a=b")), "has a query"),
+        (place.with_endpoint(&format!("ftp://{address}")), "another scheme"),
+        (place.with_endpoint("s3://backups"), "names the bucket"),
+        (place.with_endpoint(&address.to_string()), "begin s3.endpoint with http://"),
+        (in_bucket("my backups"), "s3.bucket"),
+        (in_bucket(".."), "s3.bucket"),
+        (in_bucket("https://backups"), "s3.bucket"),
+        (place.at("a/../../b"), "must not have \"..\""),
+        (place.at("s3://other/a"), "names the bucket \"other\""),
+        (place.at(&long), "too long"),
+        (place.with("HTTPS_PROXY", "socks5://me:hunter2@127.0.0.1"), "HTTPS_PROXY is not the URL of an HTTP proxy"),
     ] {
-        let said = delete(&with(store.at(""), name, value), "one", "uid-1", "").unwrap_err();
-        assert!(
-            said.contains(why) && !said.contains("hunter2") && !said.contains("crashed"),
-            "{name}: {said}"
-        );
+        let said = delete(&wrong, "one", "uid-1", "").unwrap_err();
+        assert!(said.contains(why) && !said.contains("hunter2") && !said.contains("crashed"), "{why}: {said}");
     }
 }
 
@@ -153,7 +154,7 @@ async fn the_store_is_reached_through_the_proxy_and_etcd_never() {
             (&[(lower, url), ("no_proxy", ".svc, 127.0.0.0/8")], false),
         ];
         for (n, (changes, used)) in cases.into_iter().enumerate() {
-            save(&server, &changed(store.at(""), changes), &n.to_string(), "uid-1").unwrap();
+            save(&server, &store.at("").with_all(changes), &n.to_string(), "uid-1").unwrap();
             let seen = proxy.seen();
             assert_eq!(!seen.is_empty(), used, "{changes:?}");
             assert!(seen.iter().all(|head| head.contains(&address)), "{seen:?}");
@@ -178,7 +179,7 @@ async fn a_store_without_conditional_writes_gets_the_snapshot_unless_the_name_wa
             conditional.then(|| (status, b"<Error><Code>NotImplemented</Code></Error>".to_vec()))
         })
         .await;
-        let place = with(store.at(""), "S3_ENDPOINT", &front.url);
+        let place = store.at("").with_endpoint(&front.url);
         save(&server, &place, &name, "uid-1").unwrap();
         assert!(front.seen().iter().any(|head| head.contains("if-none-match")));
         restores(&store.at(&format!("{name}.db"))).unwrap();
@@ -196,7 +197,7 @@ async fn a_volume_without_hard_links_and_renameat2_gets_the_snapshot() {
         "strace -f -o {} -e inject=link,linkat,statfs:error=ENOSYS -e inject=renameat2:error=EINVAL",
         log.display()
     );
-    let place = with(volume(&folder.0, "prod"), "UNDER", &under);
+    let place = volume(&folder.0, "prod").with("UNDER", &under);
     let first = save(&server, &place, "one", "uid-1").unwrap();
     let calls = fs::read_to_string(log).unwrap();
     assert!(calls.contains("EINVAL (Invalid argument) (INJECTED)"), "renameat2 was not refused");

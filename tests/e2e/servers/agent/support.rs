@@ -1,12 +1,15 @@
-//! The agent's environment, and a cluster whose data the agent saves and restores.
+//! The agent's tasks, and a cluster whose data the agent saves and restores.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::{Path, PathBuf}, process::Command};
 
 use etcd_client::{GetOptions, PutOptions};
+pub(crate) use etcd_operator_task::variables::{PASSWORD, USERNAME};
+use etcd_operator_task::{
+    Artifact, Content, ExistingKeys, Limits, Member, Outcome, Packing, RestorePrefix, Restored, Snapshot, Task, Verify,
+};
 pub(crate) use etcd_operator_test_support::agent::*;
-use etcd_operator_testbed::layout;
 
-use super::server::{Server, version};
+use super::server::{Server, binary, version};
 
 /// The file with the private key `old` or `new` of age.
 pub(crate) fn key(name: &str) -> String {
@@ -14,14 +17,9 @@ pub(crate) fn key(name: &str) -> String {
 }
 
 /// The same destination, compressed and encrypted for these keys.
-pub(crate) fn packed_for(place: Env, keys: &[&str]) -> Env {
-    let public = keys.iter().map(|name| shell(Path::new("/"), &format!("age-keygen -y {}", key(name))));
-    let kind = format!("{}+age", kind(&place));
-    with(
-        with(with(place, "SNAPSHOT_DEST_KIND", &kind), "COMPRESSION", "zstd"),
-        "AGE_RECIPIENTS",
-        &public.collect::<String>(),
-    )
+pub(crate) fn packed_for(place: Place, keys: &[&str]) -> Place {
+    let public = |name: &&str| shell(Path::new("/"), &format!("age-keygen -y {}", key(name))).trim().to_owned();
+    Place { packing: Packing { compressed: true, recipients: Some(keys.iter().map(public).collect()) }, ..place }
 }
 
 /// Runs a script in `folder`, and returns what it wrote.
@@ -31,57 +29,107 @@ pub(crate) fn shell(folder: &Path, script: &str) -> String {
 }
 
 /// Saves `server` under `name` for the EtcdSnapshot `uid`.
-pub(crate) fn save(server: &Server, place: &Env, name: &str, uid: &str) -> Result<String, String> {
-    let etcd = vec![("ETCD_ENDPOINTS", format!("http://{}", server.client))];
-    message(&agent("snapshot-agent", &[etcd, snapshot(place, name, uid), place.clone()]))
+pub(crate) fn save(server: &Server, place: &Place, name: &str, uid: &str) -> Result<String, String> {
+    place.run(&Task::Snapshot(place.snapshot(server.client, name, uid))).message()
 }
 
 /// The same for the keys under `/registry/`.
-pub(crate) fn save_prefix(server: &Server, place: &Env, name: &str, uid: &str) -> Result<String, String> {
-    let keys = vec![
-        ("ETCD_ENDPOINTS", format!("http://{}", server.client)),
-        ("KEY_PREFIX", "/registry/".to_owned()),
-    ];
-    message(&agent("save-prefix", &[keys, snapshot(place, name, uid), place.clone()]))
+pub(crate) fn save_prefix(server: &Server, place: &Place, name: &str, uid: &str) -> Result<String, String> {
+    let content = Content::Prefix("/registry/".into());
+    place.run(&Task::Snapshot(Snapshot { content, ..place.snapshot(server.client, name, uid) })).message()
+}
+
+/// `server`, which does not run, with a directory for its data.
+pub(crate) fn member(server: &Server) -> Member {
+    fs::create_dir_all(server.data()).unwrap();
+    let (name, peer_urls) = (server.name.clone(), server.peer_url.0.clone());
+    Member { data_dir: server.data(), name, initial_cluster: server.itself(), token: "restored".into(), peer_urls }
+}
+
+/// With the programs of etcd's image, unless the place names others.
+pub(crate) fn in_image(place: &Place, version: &str) -> Place {
+    let path = |name: &str| binary(version).with_file_name(name).display().to_string();
+    let programs = vec![("ETCD_PATH", path("etcd")), ("ETCDUTL_PATH", path("etcdutl"))];
+    Place { variables: [programs, place.variables.clone()].concat(), ..place.clone() }
+}
+
+fn attempt_restore(server: &Server, version: &str, place: &Place) -> Attempt {
+    in_image(place, version).run(&Task::Restore(place.restore(member(server))))
 }
 
 /// Restores what is at `place` into the directory of `server`, which runs `version`.
-pub(crate) fn restore(server: &Server, version: &str, place: &Env) -> Result<String, String> {
-    fs::create_dir_all(server.data()).unwrap();
-    let tool = layout::cache_dir().join(format!("etcd-{version}/etcdutl"));
-    let what = vec![
-        ("ETCDUTL_PATH", tool.display().to_string()),
-        ("ETCD_PATH", tool.with_file_name("etcd").display().to_string()),
-        ("ETCD_DATA_DIR", server.data().display().to_string()),
-        ("ETCD_MEMBER_NAME", server.name.clone()),
-        ("ETCD_INITIAL_CLUSTER", server.itself()),
-        ("ETCD_INITIAL_CLUSTER_TOKEN", "restored".to_owned()),
-        ("ETCD_PEER_URLS", server.peer_url.0.clone()),
-    ];
-    message(&agent("restore-agent", &[what, place.clone()]))
+pub(crate) fn restore(server: &Server, version: &str, place: &Place) -> Result<String, String> {
+    attempt_restore(server, version, place).message()
 }
 
 /// The same for a new member of etcd 3.6, which is then thrown away.
-pub(crate) fn restores(place: &Env) -> Result<String, String> {
+pub(crate) fn restores(place: &Place) -> Result<String, String> {
     restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), place)
 }
 
-/// Makes a sample restore of the snapshot `name` with the programs, ports and directory of `scratch`, which does not run.
-pub(crate) fn verify(scratch: &Server, place: &Env, name: &str, checksum: &str) -> Result<String, String> {
-    fs::create_dir_all(scratch.data()).unwrap();
-    let what = vec![
-        ("SNAPSHOT_CHECKSUM", checksum.to_owned()),
-        ("ETCD_PATH", scratch.beside("etcd").display().to_string()),
-        ("ETCDUTL_PATH", scratch.beside("etcdutl").display().to_string()),
-        ("ETCD_DATA_DIR", scratch.data().display().to_string()),
-        ("ETCD_MEMBER_NAME", scratch.name.clone()),
-        ("ETCD_INITIAL_CLUSTER", scratch.itself()),
-        ("ETCD_INITIAL_CLUSTER_TOKEN", "sample".to_owned()),
-        ("ETCD_PEER_URLS", scratch.peer_url.0.clone()),
-        ("ETCD_CLIENT_PORT", scratch.client.port().to_string()),
-        ("ETCD_USERNAME", "root".to_owned()),
-    ];
-    message(&agent("verify-snapshot", &[what, snapshot(place, name, ""), place.clone()]))
+/// Like [`restore`], which must succeed. Returns what the operator learns of it.
+pub(crate) fn report_restore(server: &Server, version: &str, place: &Place) -> Restored {
+    let attempt = attempt_restore(server, version, place);
+    let Some(Outcome::Restored(restored)) = &attempt.outcome else { panic!("{attempt:?}") };
+    assert_eq!(attempt.message().unwrap().trim_end(), restored.message);
+    restored.clone()
+}
+
+/// Makes a sample restore of the snapshot `name` with this minor version of etcd. `change` completes the task.
+pub(crate) fn verify(
+    minor: &str,
+    place: &Place,
+    name: &str,
+    change: impl FnOnce(&mut Verify),
+) -> Result<String, String> {
+    let scratch = Server::new(version(minor), "sample", &[]);
+    let mut task = Verify {
+        store: place.store.clone(),
+        file: place.file(name),
+        checksum: None,
+        previous_file: None,
+        private_keys: place.private_keys.clone(),
+        member: member(&scratch),
+        port: scratch.client.port(),
+    };
+    change(&mut task);
+    in_image(place, version(minor)).with(USERNAME, "root").run(&Task::Verify(task)).message()
+}
+
+/// The task of an EtcdPrefixRestore with the defaults of its spec and of etcd. Its name is its UID.
+pub(crate) fn prefix_request(server: &Server, place: &Place, uid: &str, prefix: &str) -> RestorePrefix {
+    RestorePrefix {
+        etcd: etcd(&[server.client]),
+        recovery: 0,
+        limits: Limits { database: 2 << 30, request: 1_572_864, operations: 128 },
+        keeps_history: false,
+        data_replaced: 0,
+        source: place.source(),
+        scratch: PathBuf::new(),
+        name: uid.into(),
+        uid: uid.into(),
+        created: 100,
+        expires: None,
+        prefix: prefix.into(),
+        existing_keys: ExistingKeys::Refuse,
+        keep_writes_after: None,
+        is_dry_run: false,
+    }
+}
+
+/// Each attempt has a new scratch folder, like a new Pod.
+pub(crate) fn restore_prefix(place: &Place, task: RestorePrefix) -> Attempt {
+    let scratch = Folder::new();
+    place.run(&Task::RestorePrefix(RestorePrefix { scratch: scratch.0.clone(), ..task }))
+}
+
+/// The artifact of a prefix that was saved or restored, or the exit code and why there is none.
+pub(crate) fn read_artifact(Attempt { output, outcome }: &Attempt) -> Result<Artifact, String> {
+    let why = format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    let artifact: Artifact = serde_json::from_slice(&output.stdout).map_err(|_| why)?;
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(*outcome, Some(Outcome::Stored(artifact.clone())));
+    Ok(artifact)
 }
 
 /// Writes keys, one of them with a lease, and returns the revision and the lease.

@@ -3,6 +3,7 @@
 use std::{fs, time::Duration};
 
 use etcd_client::{Client, ConnectOptions, MemberAddOptions};
+use etcd_operator_task::{InPlace, variables::RESTORED_PASSWORD};
 use etcd_operator_testbed::eventually;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -10,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::{
     recovery::raise,
     server::{Server, minors, version},
-    support::{Env, Folder, fill, restore, save, volume, with},
+    support::{Folder, PASSWORD, Place, USERNAME, fill, restore, save, volume},
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -79,12 +80,13 @@ async fn protected(minor: &str) -> Server {
 }
 
 /// Saves the server, and returns the source for a restore.
-fn saved(server: &Server, folder: &Folder) -> Env {
-    save(server, &with(volume(&folder.0, ""), "ETCD_PASSWORD", "then"), "one", "uid-1").unwrap();
-    with(with(volume(&folder.0, "one.db"), "ETCD_USERNAME", "root"), "ETCD_PASSWORD", "then")
+fn saved(server: &Server, folder: &Folder) -> Place {
+    let place = volume(&folder.0, "").with(PASSWORD, "then");
+    save(server, &place, "one", "uid-1").unwrap();
+    place.at("one.db").with(USERNAME, "root")
 }
 
-async fn restored(minor: &str, place: &Env) -> Server {
+async fn restored(minor: &str, place: &Place) -> Server {
     let mut server = Server::new(version(minor), "b", &[]);
     restore(&server, version(minor), place).unwrap();
     server.spawn("existing", &server.itself());
@@ -92,9 +94,10 @@ async fn restored(minor: &str, place: &Env) -> Server {
     server
 }
 
-fn in_place(place: &Env) -> Env {
+fn in_place(place: &Place) -> Place {
     let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap();
-    with(place.clone(), "RESTORE_REVISION", &now.as_micros().to_string())
+    let revision = now.as_micros().try_into().unwrap();
+    Place { in_place: Some(InPlace { revision, quota: u64::MAX }), ..place.clone() }
 }
 
 /// Adds a learner and promotes it.
@@ -181,7 +184,7 @@ async fn restored_data_gets_the_generated_password_of_root_and_keeps_all_other_u
     for minor in minors() {
         let folder = Folder::new();
         let place = saved(&protected(minor).await, &folder);
-        let place = with(with(place, "RESTORE_ROOT_PASSWORD", "n0w \"ü"), "ETCD_PASSWORD", "n0w \"ü");
+        let place = place.with(RESTORED_PASSWORD, "n0w \"ü").with(PASSWORD, "n0w \"ü");
         for place in [in_place(&place), place] {
             let server = restored(minor, &place).await;
             let token = log_in(&server, "root", "n0w \"ü").await.unwrap();

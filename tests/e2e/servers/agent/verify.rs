@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     server::{Server, minors, version},
-    support::{Folder, fill, save, verify, volume},
+    support::{Folder, PASSWORD, fill, save, verify, volume},
 };
 
 /// The checksum that the agent has reported, as the status has it.
@@ -24,16 +24,14 @@ async fn a_snapshot_of_each_minor_version_with_authentication_passes_without_its
         client.user_add("root", "secret", None).await.unwrap();
         client.user_grant_role("root", "root").await.unwrap();
         client.auth_enable().await.unwrap();
-        let mut login = volume(&folder.0, "prod");
-        login.push(("ETCD_PASSWORD", "secret".to_owned()));
+        let login = volume(&folder.0, "prod").with(PASSWORD, "secret");
         let sum = checksum(&save(&server, &login, "one", "uid-1").unwrap());
         let file = folder.0.join("prod/one.db");
         let status =
             Command::new(server.beside("etcdutl")).args(["snapshot", "status"]).arg(file).output().unwrap();
         assert!(status.status.success(), "{minor}: {status:?}");
 
-        let scratch = Server::new(version(minor), "sample", &[]);
-        let said = verify(&scratch, &volume(&folder.0, "prod"), "one", &sum).unwrap();
+        let said = verify(minor, &volume(&folder.0, "prod"), "one", |task| task.checksum = Some(sum)).unwrap();
         assert!(said.contains("prod/one.db is verified"), "{minor}: {said}");
     }
 }
@@ -42,9 +40,7 @@ async fn a_snapshot_of_each_minor_version_with_authentication_passes_without_its
 async fn a_snapshot_with_a_right_hash_fails_if_it_was_replaced_or_etcd_cannot_serve_it() {
     let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
     let place = volume(&folder.0, "");
-    let fails = |name: &str, sum: &str| {
-        verify(&Server::new(version("3.6"), "sample", &[]), &place, name, sum).unwrap_err()
-    };
+    let fails = |name: &str, sum: Option<String>| verify("3.6", &place, name, |task| task.checksum = sum).unwrap_err();
     fill(&server, 20).await;
     let sum = checksum(&save(&server, &place, "one", "uid-1").unwrap());
 
@@ -59,9 +55,9 @@ async fn a_snapshot_with_a_right_hash_fails_if_it_was_replaced_or_etcd_cannot_se
     let hash = Sha256::digest(&content);
     content.extend_from_slice(&hash);
     fs::write(&file, &content).unwrap();
-    let replaced = fails("one", &sum);
+    let replaced = fails("one", Some(sum));
     assert!(replaced.contains("one.db was replaced"), "{replaced}");
-    let damaged = fails("one", &format!("sha256:{:x}", Sha256::digest(&content)));
+    let damaged = fails("one", Some(format!("sha256:{:x}", Sha256::digest(&content))));
     assert!(damaged.contains("etcd does not start") && damaged.contains("unmarshal"), "{damaged}");
     assert!(!damaged.contains("/registry") && !damaged.contains("xxx"), "it shows data: {damaged}");
 
@@ -73,6 +69,6 @@ async fn a_snapshot_with_a_right_hash_fails_if_it_was_replaced_or_etcd_cannot_se
         .output()
         .unwrap();
     assert!(saved.status.success(), "{saved:?}");
-    let alarmed = fails("two", "");
+    let alarmed = fails("two", None);
     assert!(alarmed.contains("two.db was taken under the alarm CORRUPT"), "{alarmed}");
 }

@@ -2,9 +2,11 @@
 
 use std::fs;
 
+use etcd_operator_task::{Cause, Task};
+
 use super::{
     server::{Server, has, version},
-    support::{Folder, check, fill, restore, save, volume},
+    support::{Folder, check, fill, report_restore, restore, save, volume},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,13 +23,8 @@ async fn every_key_and_lease_of_each_minor_version_comes_back_into_the_same_and_
         assert!(said.starts_with(&uri), "{said}");
         let restored = Server::new(version(to), "b", &[]);
         let place = volume(&folder.0, "nightly/one.db");
-        let said = restore(&restored, version(to), &place).unwrap();
-        let bytes = etcd_operator_core::termination_message::restored_bytes(said.trim_end());
-        assert_eq!(
-            bytes,
-            Some(fs::metadata(restored.data().join("member/snap/db")).unwrap().len()),
-            "{said}"
-        );
+        let bytes = report_restore(&restored, version(to), &place).database_bytes;
+        assert_eq!(bytes, Some(fs::metadata(restored.data().join("member/snap/db")).unwrap().len()));
         // Again, as after a restart of its Pod: nothing is fetched.
         fs::remove_file(&file).unwrap();
         assert!(restore(&restored, version(to), &place).unwrap().contains("nothing is restored"));
@@ -64,8 +61,9 @@ async fn no_try_touches_the_file_of_another_and_no_other_cluster_is_saved() {
     fs::write(folder.0.join(".uid-1.5.part"), "half").unwrap();
     fs::write(folder.0.join(".uid-2.5.part"), "half").unwrap();
     fs::write(folder.0.join("one.db.uid"), "uid-1\nsha256:0\n").unwrap();
-    let elsewhere = place.iter().cloned().chain([("ETCD_CLUSTER_ID", "abc".to_owned())]).collect();
-    let refused = save(&server, &elsewhere, "one", "uid-1").unwrap_err();
+    let mut elsewhere = place.snapshot(server.client, "one", "uid-1");
+    elsewhere.etcd.cluster_id = Some("abc".into());
+    let refused = place.run(&Task::Snapshot(elsewhere)).message().unwrap_err();
     assert!(refused.contains("not to the expected one"), "{refused}");
     save(&server, &place, "one", "uid-1").unwrap();
     let mut left: Vec<_> = fs::read_dir(&folder.0).unwrap().map(|file| file.unwrap().file_name()).collect();
@@ -78,15 +76,16 @@ async fn a_failed_try_leaves_nothing_that_the_next_one_meets() {
     let (folder, mut server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
     let place = volume(&folder.0, "");
     server.kill();
-    let failed = save(&server, &place, "one", "uid-1").unwrap_err();
-    assert!(failed.contains("no connection"), "{failed}");
+    let failed = place.run(&Task::Snapshot(place.snapshot(server.client, "one", "uid-1")));
+    assert!(failed.message().unwrap_err().contains("no connection"), "{failed:?}");
+    assert_eq!(failed.cause(), Some(Cause::EtcdUnreadable));
     assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 0);
     server.spawn("new", &server.itself());
     server.until("serves", etcd_operator_core::etcd::Probe::serves).await;
     save(&server, &place, "one", "uid-1").unwrap();
     // Room for all but the hash at the end: the write that fails is the last one.
     let size = fs::metadata(folder.0.join("one.db")).unwrap().len();
-    let full = place.iter().cloned().chain([("LIMIT", (size / 1024).to_string())]).collect();
+    let full = place.with("LIMIT", &(size / 1024).to_string());
     let failed = save(&server, &full, "two", "uid-2").unwrap_err();
     assert!(failed.contains("cannot write"), "{failed}");
     assert!(!folder.0.join("two.db").exists());

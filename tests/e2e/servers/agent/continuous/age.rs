@@ -10,7 +10,7 @@ use super::*;
 use crate::agent::{
     bucket::Store,
     front::Front,
-    support::{changed, delete, restores, shell},
+    support::{restores, shell},
 };
 
 const CHAIN: &str = "20200101T000000.000Z-t";
@@ -63,7 +63,7 @@ async fn requests(segments: u64) -> [usize; 5] {
     shell(&folder, &format!("mkdir -p segments/{CHAIN}; touch segments/{CHAIN}/x"));
     let front =
         Front::start(store.store.address(), move |head| answer(head, &entry["clusterID"], segments)).await;
-    let place = with(store.at("prod"), "S3_ENDPOINT", &front.url);
+    let place = store.at("prod").with_endpoint(&front.url);
     let until = |request: &str| 1 + front.seen().iter().position(|head| head.starts_with(request)).unwrap();
     let record = async || {
         let revision = put(&server, "a", "1").await;
@@ -71,7 +71,7 @@ async fn requests(segments: u64) -> [usize; 5] {
         recorder.reaches(revision).await;
         // The marker is stored between these two.
         let report = recorder.reaches(put(&server, "a", "1").await).await;
-        assert_eq!(report["recorded"].as_array().unwrap().len(), 1, "the chain is continued");
+        assert_eq!(report.recorded.len(), 1, "the chain is continued");
         recorder.kill().await;
         shell(&folder, &format!("rm -r ../../../{{data,sidecar}}/backups/prod/segments/{CHAIN}/0*"));
         until("PUT")
@@ -82,7 +82,7 @@ async fn requests(segments: u64) -> [usize; 5] {
             .join(format!("catalog/markers-v1/{CHAIN}/{}", 999_999_999_999 - segments / 500 * 500))
             .exists()
     );
-    restores(&with(place.clone(), "RESTORE_TARGET", &time(segments / 3).to_string())).unwrap();
+    restores(&place.to(&time(segments / 3).to_string())).unwrap();
     let restore = until("GET /backups/prod/0.db ");
     let mut plugin = Command::new(program("kubectl-etcd"));
     plugin.args([
@@ -93,11 +93,10 @@ async fn requests(segments: u64) -> [usize; 5] {
         "--since",
         &time(segments - 120).to_string(),
     ]);
-    let output = plugin.env_clear().envs(place.clone()).output().await.unwrap();
+    let output = plugin.env_clear().envs(place.variables.clone()).output().await.unwrap();
     assert!(output.status.success(), "{output:?}");
     let history = front.seen().len();
-    let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "1"), ("KEEP_FROM_TIME", &time(10).to_string())];
-    assert!(delete(&changed(place.clone(), &keep), "0", "0", "").unwrap().contains("and 10 segments"));
+    assert!(expire(&place, None, keep_from(1, &time(10).to_string())).unwrap().contains("and 10 segments"));
     [unmarked, marked, restore, history, until("DELETE /backups/prod/segments")]
 }
 

@@ -10,11 +10,13 @@ use std::{
     time::Instant,
 };
 
+use etcd_operator_task::MountedCredentials;
+
 use super::*;
 use crate::agent::{
     bucket::Store,
     front::{ARCHIVED, Front},
-    support::{changed, delete, fill_with, restores, shell},
+    support::{fill_with, restores, shell},
 };
 
 /// The folder `prod` behind a server that refuses the requests for which `refuses` holds.
@@ -23,14 +25,14 @@ async fn behind(
     status: u16,
     body: &'static [u8],
     refuses: impl Fn(&str) -> bool + Send + Sync + 'static,
-) -> Env {
+) -> Place {
     let front =
         Front::start(store.store.address(), move |head| refuses(head).then(|| (status, body.to_vec()))).await;
-    with(store.at("prod"), "S3_ENDPOINT", &front.url)
+    store.at("prod").with_endpoint(&front.url)
 }
 
 /// Records the keys a to d in the segments 1 to 4, with the snapshot `1` after b.
-async fn recorded(place: &Env) -> Server {
+async fn recorded(place: &Place) -> Server {
     let (server, mut recorder) = begin(place).await;
     for key in ["a", "b", "c", "d"] {
         recorder.reaches(put(&server, key, "1").await).await;
@@ -41,9 +43,8 @@ async fn recorded(place: &Env) -> Server {
     server
 }
 
-fn expire(place: &Env) -> Result<String, String> {
-    let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "3"), ("KEEP_FROM_TIME", &now())];
-    delete(&changed(place.clone(), &keep), "0", "0", "1")
+fn expire(place: &Place) -> Result<String, String> {
+    super::expire(place, Some("1"), keep_from(3, &now()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,7 +65,7 @@ async fn archived_objects_fail_only_the_targets_that_need_them() {
         let refused = keys_at(&place, "2").await.unwrap_err();
         assert!(refused.contains("archive tier") && !refused.contains("credentials"), "{refused}");
         let report = Recorder::start(&[&server], &place).reaches(put(&server, "d", "2").await).await;
-        assert_eq!(report["recorded"].as_array().unwrap().len(), 1);
+        assert_eq!(report.recorded.len(), 1);
     }
     let retired = b"<Error><Code>KMS.DisabledException</Code></Error>";
     let place = behind(&store, 400, retired, |head| head.contains("/0.db.json ")).await;
@@ -81,12 +82,12 @@ async fn archived_objects_fail_only_the_targets_that_need_them() {
 async fn credentials_for_one_file_restore_it_but_an_outage_of_its_entry_skips_no_check() {
     let (store, server) = (Store::start(false).await, Server::seed(version("3.6"), &[]).await);
     save_base(&server, &store.at("prod"), "0");
-    let file = [("S3_KEY", "prod/0.db"), ("RESTORE_CLIENT_TLS", "None")];
+    let file = |place: Place| place.at("prod/0.db").served_with(ClientTlsMode::None);
     let is_other = |head: &str| !head.contains("/0.db ");
     let place = behind(&store, 403, b"<Error><Code>AccessDenied</Code></Error>", is_other).await;
-    restores(&changed(place, &file)).unwrap();
+    restores(&file(place)).unwrap();
     let place = behind(&store, 400, b"<Error><Code>RequestTimeout</Code></Error>", is_other).await;
-    assert!(restores(&changed(place, &file)).unwrap_err().contains("0.db.json"));
+    assert!(restores(&file(place)).unwrap_err().contains("0.db.json"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,11 +104,8 @@ async fn a_versioned_bucket_with_object_lock_takes_every_upload() {
     );
     // The header must be among the signed ones.
     let lacks = |head: &str| head.starts_with("PUT") && !head.contains("content-md5;");
-    let place = with(
-        behind(&store, 400, b"<Error><Code>InvalidRequest</Code></Error>", lacks).await,
-        "S3_BUCKET",
-        "locked",
-    );
+    let place = behind(&store, 400, b"<Error><Code>InvalidRequest</Code></Error>", lacks).await;
+    let place = place.with_s3(|s3| s3.bucket = "locked".into());
     let server = recorded(&place).await;
     expire(&place).unwrap();
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
@@ -160,13 +158,13 @@ async fn two_recorders_share_a_chain_only_if_the_store_refuses_a_taken_name() {
             (head.starts_with("PUT") && down.load(Ordering::Relaxed)).then(|| (403, vec![]))
         };
         let front = Front::without(ignored, store.store.address(), refuses).await;
-        let place = with(store.at("prod"), "S3_ENDPOINT", &front.url);
+        let place = store.at("prod").with_endpoint(&front.url);
         let (server, mut old) = begin(&place).await;
         is_down.store(true, Ordering::Relaxed);
         put(&server, "a", "1").await;
         let mut new = Recorder::start(&[&server], &place);
         for recorder in [&mut old, &mut new] {
-            recorder.until("a segment waits", |report| report["problem"].is_string()).await;
+            recorder.until("a segment waits", |report| report.problem.is_some()).await;
         }
         let last = put(&server, "b", "1").await;
         is_down.store(false, Ordering::Relaxed);
@@ -186,10 +184,9 @@ async fn two_recorders_share_a_chain_only_if_the_store_refuses_a_taken_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recorder_takes_up_new_keys_without_a_restart_and_stores_what_has_waited() {
     let (store, mount) = (Store::start(false).await, Folder::new());
-    let mounted =
-        [("CREDENTIALS_DIR", mount.0.to_str().unwrap()), ("CREDENTIAL_VARIABLES", "AWS_SECRET_ACCESS_KEY")];
+    let mounted = MountedCredentials { folder: mount.0.clone(), variables: vec![variables::AWS_SECRET_KEY.into()] };
     // As if the Secret were deleted, which must not end the keys in use.
-    let (server, mut recorder) = begin(&changed(store.at("prod"), &mounted)).await;
+    let (server, mut recorder) = begin_with(&store.at("prod"), |task| task.credentials = Some(mounted)).await;
     let process = recorder.process.id();
     let mount_key = |key: &str| {
         shell(
@@ -199,10 +196,10 @@ async fn a_recorder_takes_up_new_keys_without_a_restart_and_stores_what_has_wait
     };
     mount_key("revoked");
     let last = put(&server, "a", "1").await;
-    recorder.until("the keys are refused", |report| report["problem"].is_string()).await;
+    recorder.until("the keys are refused", |report| report.problem.is_some()).await;
     mount_key(etcd_operator_testbed::ObjectStore::SECRET);
     let report = recorder.reaches(last).await;
-    assert_eq!((recorder.process.id(), report["recorded"].as_array().unwrap().len()), (process, 1));
+    assert_eq!((recorder.process.id(), report.recorded.len()), (process, 1));
     assert_eq!(keys_at(&store.at("prod"), "latest").await.unwrap(), "a");
 }
 

@@ -7,12 +7,12 @@ use sha2::{Digest, Sha256};
 use super::*;
 use crate::agent::{
     server::version,
-    support::{changed, delete, packed_for, restores, save, shell, verify, volume},
+    support::{packed_for, restores, save, shell, verify, volume},
 };
 
 /// A backup in which the segments 1 to 4 have the revisions 2 to 5, with the keys a to d. The snapshot `0` is before them, and
 /// `3` after c.
-async fn recorded(folder: &Folder) -> Env {
+async fn recorded(folder: &Folder) -> Place {
     let (server, place) =
         (Server::seed(version("3.6"), &[]).await, packed_for(volume(&folder.0, "prod"), &["old"]));
     let mut recorder = Recorder::start(&[&server], &place);
@@ -66,7 +66,7 @@ async fn a_damaged_segment_is_named_and_what_lies_before_it_is_still_restored() 
     fs::write(&path, other).unwrap();
     assert!(keys_at(&place, "latest").await.unwrap_err().contains("one of the two was replaced"));
 
-    let wrong = keys_at(&with(place.clone(), "AGE_IDENTITIES", &key("new")), "2").await.unwrap_err();
+    let wrong = keys_at(&place.with_keys(key("new")), "2").await.unwrap_err();
     assert!(wrong.contains("encrypted for another key"), "{wrong}");
     let ahead = keys_at(&place, "6").await.unwrap_err();
     assert!(ahead.contains("does not have revision 6. It has revisions 1 to 5"), "{ahead}");
@@ -77,9 +77,8 @@ async fn a_damaged_segment_is_named_and_what_lies_before_it_is_still_restored() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sample_restore_fails_if_the_segments_do_not_give_the_clusters_hash() {
     let folder = Folder::new();
-    let place = with(recorded(&folder).await, "AGE_IDENTITIES", &key("old"));
-    let place = with(place, "SNAPSHOT_PREVIOUS_FILE", "0.db.zst.age");
-    let sample = || verify(&Server::new(version("3.6"), "sample", &[]), &place, "3", "");
+    let place = recorded(&folder).await.with_keys(key("old"));
+    let sample = || verify("3.6", &place, "3", |task| task.previous_file = Some(place.file("0")));
     assert!(sample().unwrap().contains("with the hash that the cluster computed"));
     shell(&folder.0, r#"sed -i 's/"hash": [0-9]*/"hash": 1/' prod/catalog/3.db.zst.age.json"#);
     assert!(sample().unwrap_err().contains("do not give the hash"));
@@ -93,26 +92,17 @@ async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_retention_keeps
     let place = recorded(&folder).await;
     shell(&folder.0, "cp prod/3.db.zst.age good; sed -i 's/X25519/X25518/' prod/3.db.zst.age");
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
-    let said =
-        restores(&changed(place.clone(), &[("RESTORE_TARGET", "latest"), ("AGE_IDENTITIES", &key("old"))]))
-            .unwrap();
+    let said = restores(&place.to("latest").with_keys(key("old"))).unwrap();
     assert!(said.contains("A newer snapshot was skipped") && said.contains("3.db.zst.age"), "{said}");
     shell(&folder.0, "cp good prod/3.db.zst.age");
 
     let entry: Value = serde_json::from_str(&shell(&folder.0, "cat prod/catalog/3.*")).unwrap();
     let taken = entry["takenAt"].as_str().unwrap();
-    let expiry =
-        [("SNAPSHOT_NEWEST_FILE", "3.db.zst.age"), ("KEEP_FROM_REVISION", "4"), ("KEEP_FROM_TIME", taken)];
-    let expiry = changed(place.clone(), &expiry);
-    assert!(
-        delete(&with(expiry.clone(), "TIMELINE", "other"), "0", "0", "3").unwrap().contains("and 0 segments")
-    );
-    let expiry = with(expiry, "TIMELINE", "t");
+    let expire = |keep_from| expire(&place, Some("3"), KeepFrom { file: place.file("3"), ..keep_from }).unwrap();
+    assert!(expire(KeepFrom { timeline: "other".into(), ..keep_from(4, taken) }).contains("and 0 segments"));
     // As after the cluster has gone back: the snapshot has a higher revision than the segments that came after it.
-    let undone =
-        changed(expiry.clone(), &[("KEEP_FROM_REVISION", "9"), ("KEEP_FROM_TIME", "2000-01-01T00:00:00Z")]);
-    assert!(delete(&undone, "0", "0", "3").unwrap().contains("and 0 segments"));
-    assert!(delete(&expiry, "0", "0", "3").unwrap().contains("and 4 segments"));
+    assert!(expire(keep_from(9, "2000-01-01T00:00:00Z")).contains("and 0 segments"));
+    assert!(expire(keep_from(4, taken)).contains("and 4 segments"));
     assert_eq!(keys_at(&place, "4").await.unwrap(), "a b c");
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
     assert!(keys_at(&place, "3").await.unwrap_err().contains("It has revisions 4 to 5"));
@@ -129,18 +119,17 @@ async fn a_damaged_end_counts_for_its_own_cluster_until_a_snapshot_follows_whate
     recorder.reaches(put(&server, "a", "1").await).await;
     recorder.kill().await;
     shell(&chain(&folder), "echo >000000000001");
-    let theirs = changed(place.clone(), &[("CLUSTER_NAME", "ns/other"), ("TIMELINE", "u")]);
-    Recorder::start(&[&other], &theirs).reaches(1).await;
+    let theirs = place.with_origin(origin("ns/other"));
+    Recorder::start_with(&[&other], &theirs, |task| task.timeline = "u".into()).reaches(1).await;
 
     save(&other, &theirs, "theirs", "theirs").unwrap();
-    let of = |cluster| with(place.clone(), "RESTORE_CLUSTER", cluster);
-    assert!(!keys_at(&of("other"), "9").await.unwrap_err().contains("cannot be restored"));
-    let refused = keys_at(&of("db"), "latest").await.unwrap_err();
+    assert!(!keys_at(&place.of("other"), "9").await.unwrap_err().contains("cannot be restored"));
+    let refused = keys_at(&place.of("db"), "latest").await.unwrap_err();
     assert!(refused.contains("000000000001 cannot be restored"), "{refused}");
 
     shell(&folder.0, "touch -d '1 minute ago' prod/segments/*-t/*");
     save_base(&server, &place, "1");
-    assert_eq!(keys_at(&of("db"), "latest").await.unwrap(), "a");
+    assert_eq!(keys_at(&place.of("db"), "latest").await.unwrap(), "a");
     Recorder::start(&[&server], &place).reaches(2).await;
 }
 

@@ -20,8 +20,8 @@ async fn compact(server: &Server, revision: i64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_gives_the_state_before_later_writes_and_sigterm_loses_nothing() {
     let folder = Folder::new();
-    let place = with(volume(&folder.0, ""), "SEGMENT_SECONDS", "60");
-    let (server, mut recorder) = begin(&place).await;
+    let place = volume(&folder.0, "");
+    let (server, mut recorder) = begin_with(&place, |task| task.interval_seconds = 60).await;
     let before = now();
     put(&server, "a", "1").await;
     // Marks are a second apart.
@@ -41,7 +41,7 @@ async fn a_time_gives_the_state_before_later_writes_and_sigterm_loses_nothing() 
     put(&server, "c", "1").await;
     tokio::time::sleep(Duration::from_secs(6)).await;
     let unmarked = now();
-    Recorder::start(&[&server], &volume(&folder.0, "")).reaches(4).await;
+    Recorder::start(&[&server], &place).reaches(4).await;
     assert!(keys_at(&place, &unmarked).await.unwrap_err().contains("has no times for revisions 3 to 4"));
 }
 
@@ -54,7 +54,7 @@ async fn a_compaction_while_the_recorder_is_down_leaves_a_gap_that_no_restore_hi
     recorder.kill().await;
     put(&server, "b", "1").await;
     compact(&server, put(&server, "c", "1").await).await;
-    assert_eq!(recorder.reaches(4).await["recorded"].as_array().unwrap().len(), 2);
+    assert_eq!(recorder.reaches(4).await.recorded.len(), 2);
     let refused = keys_at(&place, "latest").await.unwrap_err();
     assert!(refused.contains("To accept their loss, restore revision 2"), "{refused}");
     save_base(&server, &place, "1");
@@ -69,19 +69,19 @@ async fn a_full_or_silent_store_shows_as_lag_and_loses_nothing_even_if_etcd_comp
  {
     let mut store = Store::start(false).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let place = with(store.at("prod"), "S3_ENDPOINT", &format!("http://{}", listener.local_addr().unwrap()));
+    let place = store.at("prod").with_endpoint(&format!("http://{}", listener.local_addr().unwrap()));
     let proxy = Proxy::start(listener, store.store.address());
     let (server, mut recorder) = begin(&place).await;
 
     store.store.fill_up().unwrap();
     let noise: String = (0..20_000).map(|_| rand::random_range('a'..='z')).collect();
     let revision = put(&server, "a", &noise).await;
-    let report = recorder.until("the failure is reported", |report| report["problem"].is_string()).await;
+    let report = recorder.until("the failure is reported", |report| report.problem.is_some()).await;
     assert!(
-        report["problem"].as_str().unwrap().contains("cannot write s3://backups/prod/segments/"),
-        "{report}"
+        report.problem.as_ref().unwrap().contains("cannot write s3://backups/prod/segments/"),
+        "{report:?}"
     );
-    assert!(stored(&report) < revision && report["lagMilliseconds"].as_u64() > Some(0), "{report}");
+    assert!(stored(&report) < revision && report.lag_milliseconds > 0, "{report:?}");
     compact(&server, put(&server, "b", "1").await).await;
     recorder.kill().await;
     assert!(fs::read_dir(&recorder.spool.0).unwrap().count() > 0);
@@ -94,7 +94,7 @@ async fn a_full_or_silent_store_shows_as_lag_and_loses_nothing_even_if_etcd_comp
     assert!(stored(&recorder.until("it answers", |_| true).await) < revision);
     drop(held);
     let report = recorder.reaches(put(&server, "c", "1").await).await;
-    assert!(report["problem"].is_null() && report["recorded"].as_array().unwrap().len() == 1, "{report}");
+    assert!(report.problem.is_none() && report.recorded.len() == 1, "{report:?}");
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c");
 }
 
@@ -109,7 +109,7 @@ async fn two_recorders_write_one_chain() {
         tokio::time::sleep(Duration::from_millis(150)).await;
     }
     first.kill().await;
-    assert_eq!(second.reaches(put(&server, "b", "1").await).await["recorded"].as_array().unwrap().len(), 1);
+    assert_eq!(second.reaches(put(&server, "b", "1").await).await.recorded.len(), 1);
     let copy = restored(version("3.6"), &place, "latest").await.unwrap();
     assert!(read(&copy.raw().await, 0).await.unwrap() == read(&server.raw().await, 0).await.unwrap());
 }
@@ -126,7 +126,7 @@ async fn a_snapshot_is_never_continued_with_the_writes_of_a_cluster_that_was_rol
     server.kill();
     shell(server.dir(), &format!("rm -r {}", server.data().display()));
     server.spawn("new", &server.itself());
-    recorder.until("a new chain", |report| report["recorded"].as_array().unwrap().len() == 2).await;
+    recorder.until("a new chain", |report| report.recorded.len() == 2).await;
     for key in ["x", "y", "z"] {
         recorder.reaches(put(&server, key, "1").await).await;
     }
@@ -158,11 +158,11 @@ async fn neither_enabling_authentication_nor_a_token_that_expires_ends_the_watch
     let mut etcd = server.raw().await;
     etcd.user_add("root", "secret", None).await.unwrap();
     etcd.user_grant_role("root", "root").await.unwrap();
-    let mut recorder = Recorder::start(&[&server], &with(volume(&folder.0, ""), "ETCD_PASSWORD", "secret"));
+    let mut recorder = Recorder::start(&[&server], &volume(&folder.0, "").with(PASSWORD, "secret"));
     recorder.reaches(1).await;
     etcd.auth_enable().await.unwrap();
     for _ in 0..60 {
-        assert_eq!(recorder.report().await.unwrap()["problem"], Value::Null);
+        assert_eq!(recorder.report().await.unwrap().problem, None);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     server
@@ -184,7 +184,7 @@ async fn a_recorder_that_was_away_does_not_join_the_writes_before_and_after_a_ro
     put(&server, "x", "1").await;
     let last = put(&server, "y", "1").await;
     let report = Recorder::start(&[&server], &place).reaches(last).await;
-    assert_eq!(report["recorded"].as_array().unwrap().len(), 2);
+    assert_eq!(report.recorded.len(), 2);
     assert!(keys_at(&place, "latest").await.unwrap_err().contains("no snapshot precedes"));
 }
 

@@ -5,12 +5,8 @@ use etcd_client::{DeleteOptions, Txn, TxnOp};
 use super::*;
 use crate::agent::support::volume;
 
-fn chains(report: &Value) -> usize {
-    report["recorded"].as_array().unwrap().len()
-}
-
 /// Creates keys of this length, and deletes them at once while a recorder runs. Returns the number of chains.
-async fn delete_range(place: &Env, batches: usize, keys: usize, length: usize) -> usize {
+async fn delete_range(place: &Place, batches: usize, keys: usize, length: usize) -> usize {
     let server = Server::seed(version("3.6"), &["--max-txn-ops=10000"]).await;
     let mut etcd = server.raw().await;
     for batch in 0..batches {
@@ -21,7 +17,7 @@ async fn delete_range(place: &Env, batches: usize, keys: usize, length: usize) -
     recorder.reaches(1).await;
     save_base(&server, place, "0");
     etcd.delete("k", Some(DeleteOptions::new().with_prefix())).await.unwrap();
-    chains(&recorder.reaches(put(&server, "a", "1").await).await)
+    recorder.reaches(put(&server, "a", "1").await).await.recorded.len()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,7 +44,7 @@ async fn a_small_backlog_is_read_and_a_large_one_is_never_asked_for() {
         for _ in 0..writes {
             etcd.put("a", vec![0; 20_000], None).await.unwrap();
         }
-        assert_eq!(chains(&recorder.reaches(put(&server, "a", "1").await).await), expected);
+        assert_eq!(recorder.reaches(put(&server, "a", "1").await).await.recorded.len(), expected);
     }
 }
 
@@ -66,5 +62,5 @@ async fn a_recorder_that_cannot_follow_signals_it() {
     changed().await;
     server.kill();
     changed().await;
-    assert_eq!(recorder.report().await.unwrap()["behind"], true);
+    assert!(recorder.report().await.unwrap().behind);
 }

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, env, process::Command};
 
 use etcd_client::{CompactionOptions, Compare, CompareOp, DeleteOptions, PutOptions, Txn, TxnOp};
+use etcd_operator_backup::{Environment, PrivateKeys, Settings};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::*;
@@ -129,7 +130,7 @@ async fn restores_equal_reads(minor: &str) {
     store.store.restart().await.unwrap();
     let last = revision(&mut client).await;
     let report = recorder.reaches(last).await;
-    assert_eq!(report["recorded"].as_array().unwrap().len(), 1, "there is a gap: {report}");
+    assert_eq!(report.recorded.len(), 1, "there is a gap: {report:?}");
     reads.push((last, read(&client, 0).await.unwrap()));
 
     for (revision, expected) in reads {
@@ -154,10 +155,9 @@ async fn restores_equal_reads(minor: &str) {
     }
 
     // `snapshot status` runs bbolt's own check.
-    let (folder, mut settings) = (Folder::new(), etcd_operator_backup::Settings::default());
-    with(place.clone(), "AGE_IDENTITIES", &key("old"))
-        .into_iter()
-        .for_each(|(name, value)| settings.set(name, value));
+    let (folder, mut settings) = (Folder::new(), Settings::new(place.store.clone(), Environment::default()));
+    place.variables.iter().for_each(|(name, value)| settings.environment.set(name, value));
+    settings.private_keys = Some(PrivateKeys { place: key("old"), text: std::fs::read(key("old")).unwrap() });
     let (file, latest) = (folder.0.join("out.db"), etcd_operator_backup::parse_target("latest").unwrap());
     etcd_operator_backup::export(&settings, latest, &file).await.unwrap();
     let status =
@@ -166,9 +166,8 @@ async fn restores_equal_reads(minor: &str) {
 
     save_base(&servers[0], &place, "2");
     for (previous, name) in [("0", "1"), ("1", "2"), ("0", "2")] {
-        let place = with(place.clone(), "SNAPSHOT_PREVIOUS_FILE", &format!("{previous}.db.zst.age"));
-        let scratch = Server::new(version(minor), "sample", &[]);
-        let said = verify(&scratch, &with(place, "AGE_IDENTITIES", &key("old")), name, "").unwrap();
+        let place = place.with_keys(key("old"));
+        let said = verify(minor, &place, name, |task| task.previous_file = Some(place.file(previous))).unwrap();
         assert!(said.contains("with the hash that the cluster computed"), "{said}");
     }
 }

@@ -1,9 +1,11 @@
 //! The sample files of each format version, which every later build must open.
 
+use etcd_operator_task::{ExistingKeys, RestorePrefix};
+
 use super::*;
 use crate::agent::{
     server::version,
-    support::{agent, restores, shell, volume},
+    support::{read_artifact, report_restore, restore_prefix, restores, shell, volume},
 };
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
@@ -24,8 +26,10 @@ async fn a_folder_in_format_1_is_restored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_in_format_1_with_the_revision_of_users_is_restored() {
     let place = volume(FIXTURES.as_ref(), "backups-v1-users");
-    let said = restores(&with(with(place, "RESTORE_TARGET", "latest"), "ETCD_USERNAME", "root")).unwrap();
-    assert!(said.starts_with("revision 3 ") && said.contains("Later changes of users"), "{said}");
+    let member = Server::new(version("3.6"), "b", &[]);
+    let restored = report_restore(&member, version("3.6"), &place.to("latest").with(USERNAME, "root"));
+    assert!(restored.message.starts_with("revision 3 ") && restored.has_older_users, "{restored:?}");
+    assert!(restored.message.contains("Later changes of users"), "{restored:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +40,7 @@ async fn plain_packed_and_encrypted_snapshot_files_are_restored() {
         ("6b6a3867/backups/encrypted.db.zst.age", "changed"),
     ] {
         let place = volume(FIXTURES.as_ref(), &format!("stored/{file}"));
-        let server = restored(version("3.6"), &place, "").await.unwrap();
+        let server = start_restored(version("3.6"), &place).await.unwrap();
         let all = read(&server.raw().await, 0).await.unwrap();
         let pairs: Vec<[&[u8]; 2]> = all.iter().map(|pair| [&pair.0[..], &pair.1[..]]).collect();
         let expected = [["/a/1", first_value], ["/a/2", "two"], ["/b", "other"]];
@@ -60,7 +64,7 @@ async fn a_chain_with_a_marker_and_optional_fields_is_restored_to_its_end() {
         &folder.0,
         &format!("cp -r '{sample}/backups/.' . && tar -xf '{sample}/segments.tar.gz' -C segments/*"),
     );
-    let place = with(with(volume(&folder.0, ""), "RESTORE_TARGET", "latest"), "ETCD_USERNAME", "root");
+    let place = volume(&folder.0, "").to("latest").with(USERNAME, "root");
     let said = restores(&place).unwrap();
     assert!(said.starts_with("revision 1005 "), "{said}");
 }
@@ -68,22 +72,20 @@ async fn a_chain_with_a_marker_and_optional_fields_is_restored_to_its_end() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recorded_spec_keeps_its_data_from_a_cluster_without_mtls() {
     let place = volume(FIXTURES.as_ref(), "stored/ff226816/backups/one.db.zst");
-    let refusal = restores(&with(place.clone(), "RESTORE_CLIENT_TLS", "None")).unwrap_err();
+    let refusal = restores(&place.served_with(ClientTlsMode::None)).unwrap_err();
     assert!(refusal.contains("allowPlaintext"), "{refusal}");
-    restores(&with(place, "RESTORE_CLIENT_TLS", "Mutual")).unwrap();
+    restores(&place.served_with(ClientTlsMode::Mutual)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_undo_ends_and_keeps_a_later_write() {
     let sample = format!("{FIXTURES}/stored/ff226816/undo");
-    let server = restored(version("3.6"), &volume(sample.as_ref(), "interrupted.db.zst"), "").await.unwrap();
+    let server = start_restored(version("3.6"), &volume(sample.as_ref(), "interrupted.db.zst")).await.unwrap();
     // The progress names its source by this path.
-    let (place, scratch) = (volume("/proc/self/cwd".as_ref(), "before.db.zst"), Folder::new());
-    let in_sample = format!("/usr/bin/env --chdir='{sample}'");
-    let own =
-        [("UNDER", &*in_sample), ("EXISTING_KEYS", "Replace"), ("SCRATCH_DIR", scratch.0.to_str().unwrap())];
-    let output = agent("restore-prefix", &[undo::request(&server, &place, 1, "/a/", &own)]);
-    assert!(output.status.success(), "{output:?}");
+    let place = volume("/proc/self/cwd".as_ref(), "before.db.zst");
+    let place = place.with("UNDER", &format!("/usr/bin/env --chdir='{sample}'"));
+    let task = RestorePrefix { existing_keys: ExistingKeys::Replace, ..undo::request(&server, &place, 1, "/a/") };
+    read_artifact(&restore_prefix(&place, task)).unwrap();
     let mut all = read(&server.raw().await, 0).await.unwrap();
     all.retain(|pair| pair.0.starts_with(b"/a/"));
     assert_eq!(all.pop().unwrap().1, b"meanwhile");

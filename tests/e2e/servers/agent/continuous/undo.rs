@@ -6,12 +6,13 @@
 use std::{collections::BTreeMap, env};
 
 use etcd_client::{DeleteOptions, PutOptions, WatchOptions};
+use etcd_operator_task::{Changes, ExistingKeys, RestorePrefix};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::*;
 use crate::agent::{
     bucket::Store,
-    support::{agent, changed, packed_for},
+    support::{packed_for, prefix_request, read_artifact, restore_prefix},
 };
 
 /// Each key with its value and lease.
@@ -94,19 +95,14 @@ fn model(mut state: State, saved: &State, prefix: &str, replaces: bool, leases: 
     state
 }
 
-/// Kills the agent after `patience` seconds, and each next one later, until one ends by itself. Returns its artifact.
-fn restore_with_crashes(command: &str, place: &Env, mut patience: f64) -> Value {
+/// Kills the agent after `patience` seconds, and each next one later, until one ends by itself. Returns its changes.
+fn restore_with_crashes(place: &Place, task: &RestorePrefix, mut patience: f64) -> Changes {
     loop {
-        let scratch = Folder::new();
-        let own = vec![
-            ("UNDER", format!("timeout -s KILL {patience}")),
-            ("SCRATCH_DIR", scratch.0.display().to_string()),
-        ];
-        let output = agent(command, &[place.clone(), own]);
-        if output.status.success() {
-            return serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        let attempt = restore_prefix(&place.with("UNDER", &format!("timeout -s KILL {patience}")), task.clone());
+        if attempt.output.status.success() {
+            return read_artifact(&attempt).unwrap().changes.unwrap();
         }
-        assert!(matches!(output.status.code(), None | Some(137)), "{output:?}");
+        assert!(matches!(attempt.output.status.code(), None | Some(137)), "{attempt:?}");
         patience *= 1.15;
     }
 }
@@ -126,43 +122,29 @@ async fn count_events(client: &mut Client, after: i64) -> usize {
     }
 }
 
-/// The settings of the restore with this number.
-pub(super) fn request(
-    server: &Server,
-    place: &Env,
-    number: u64,
-    prefix: &str,
-    own: &[(&'static str, &str)],
-) -> Env {
-    let all = [
-        ("ETCD_ENDPOINTS", &*format!("http://{}", server.client)),
-        ("RESTORE_UID", &number.to_string()),
-        ("RESTORE_CREATED", &number.to_string()),
-        ("KEY_PREFIX", prefix),
-        ("MAX_DATABASE_BYTES", "2147483648"),
-        ("MAX_REQUEST_BYTES", "1572864"),
-        ("MAX_TXN_OPS", "3"),
-    ];
-    changed(place.clone(), &[&all, own].concat())
+/// The task of the restore with this number.
+pub(super) fn request(server: &Server, place: &Place, number: u64, prefix: &str) -> RestorePrefix {
+    let mut task = prefix_request(server, place, &number.to_string(), prefix);
+    (task.created, task.limits.operations) = (number.cast_signed(), 3);
+    task
+}
+
+/// The same for a restore that replaces all keys but those written after the revision `begun`.
+fn replacing(server: &Server, place: &Place, number: u64, prefix: &str, begun: i64) -> RestorePrefix {
+    let (existing_keys, keep_writes_after) = (ExistingKeys::Replace, Some(begun));
+    RestorePrefix { existing_keys, keep_writes_after, ..request(server, place, number, prefix) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_does_not_take_the_writes_of_another_for_a_clients() {
     let store = Store::start(false).await;
-    let place = with(packed_for(store.at("prod"), &["old"]), "AGE_IDENTITIES", &key("old"));
+    let place = packed_for(store.at("prod"), &["old"]).with_keys(key("old"));
     let (server, mut recorder) = begin(&place).await;
     let (wrong, right) = (put(&server, "/a", "wrong").await, put(&server, "/a", "right").await);
     recorder.reaches(right).await;
     let restore = |number, target: i64, begun: i64| {
-        let (scratch, target, begun) = (Folder::new(), target.to_string(), begun.to_string());
-        let own = [
-            ("EXISTING_KEYS", "Replace"),
-            ("RESTORE_TARGET", &target),
-            ("KEEP_WRITES_AFTER", &begun),
-            ("SCRATCH_DIR", scratch.0.to_str().unwrap()),
-        ];
-        let output = agent("restore-prefix", &[request(&server, &place, number, "/a", &own)]);
-        serde_json::from_slice::<Value>(&output.stdout).map_err(|_| format!("{output:?}"))
+        let task = replacing(&server, &place.to(&target.to_string()), number, "/a", begun);
+        read_artifact(&restore_prefix(&place, task))
     };
     restore(1, wrong, right).unwrap();
     let refusal = restore(2, right, right).unwrap_err();
@@ -174,7 +156,7 @@ async fn a_restore_does_not_take_the_writes_of_another_for_a_clients() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_that_etcd_has_compacted_is_found_in_the_backup_and_stays() {
-    let (folder, scratch) = (Folder::new(), Folder::new());
+    let folder = Folder::new();
     let place = crate::agent::support::volume(&folder.0, "");
     let (server, mut recorder) = begin(&place).await;
     let mut client = server.raw().await;
@@ -185,16 +167,9 @@ async fn a_deletion_that_etcd_has_compacted_is_found_in_the_backup_and_stays() {
         client.delete(key, None).await.unwrap();
     }
     client.compact(put(&server, "/a/later", "1").await, None).await.unwrap();
-    let own = [
-        ("EXISTING_KEYS", "Replace"),
-        ("RESTORE_TARGET", &target.to_string()),
-        ("KEEP_WRITES_AFTER", &(target + 1).to_string()),
-        ("SCRATCH_DIR", scratch.0.to_str().unwrap()),
-    ];
-    let request = request(&server, &place, 1, "/a/", &own);
-    let output = agent("restore-prefix", &[request]);
+    let attempt = restore_prefix(&place, replacing(&server, &place.to(&target.to_string()), 1, "/a/", target + 1));
     let keys = Vec::from_iter(state(&client).await.1.into_keys());
-    assert_eq!(keys, [&b"/a/by-mistake"[..], b"/a/later"], "{output:?}");
+    assert_eq!(keys, [&b"/a/by-mistake"[..], b"/a/later"], "{attempt:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -203,11 +178,11 @@ async fn a_restored_prefix_equals_the_model() {
     let seed = number("SEED").unwrap_or_else(rand::random);
     println!("SEED={seed}");
     let store = Store::start(false).await;
-    let place = with(packed_for(store.at("prod"), &["old"]), "AGE_IDENTITIES", &key("old"));
+    let place = packed_for(store.at("prod"), &["old"]).with_keys(key("old"));
     let (server, mut recorder) = begin(&place).await;
     let mut work =
         Workload { rng: StdRng::seed_from_u64(seed), client: server.raw().await, leases: Vec::new() };
-    // Each with the variable that names it. A restore adds the point that undoes it.
+    // Each with the place that has it. A restore adds the point that undoes it.
     let mut points = Vec::new();
     for round in 0..number("RESTORES").unwrap_or(12) {
         for _ in 0..2 {
@@ -215,11 +190,11 @@ async fn a_restored_prefix_equals_the_model() {
                 work.step().await;
             }
             let (revision, saved) = state(&work.client).await;
-            points.push((("RESTORE_TARGET", revision.to_string()), saved));
+            points.push((place.to(&revision.to_string()), saved));
         }
         if round % 6 == 1 {
             save_base(&server, &place, &format!("plain-{round}"));
-            points.push((("S3_KEY", format!("prod/plain-{round}.db.zst.age")), state(&work.client).await.1));
+            points.push((place.at(&format!("prod/plain-{round}.db.zst.age")), state(&work.client).await.1));
         }
         let (begun, before) = state(&work.client).await;
         recorder.reaches(begun).await;
@@ -229,35 +204,30 @@ async fn a_restored_prefix_equals_the_model() {
             if round % 6 == 1 { points.last() } else { points.choose(&mut work.rng) }.unwrap().clone();
         let prefix = *[&FOLDERS[..], &["/", "/", "/none"]].concat().choose(&mut work.rng).unwrap();
         let (replaces, patience) = (work.rng.random_ratio(2, 3), work.rng.random_range(0.05..0.3));
-        println!("{prefix} from {point:?} at revision {begun}, replaces: {replaces}");
-        let own = [
-            (point.0, &*point.1),
-            ("EXISTING_KEYS", if replaces { "Replace" } else { "Keep" }),
-            ("KEEP_WRITES_AFTER", &begun.to_string()),
-        ];
-        let request = request(&server, &place, round, prefix, &own);
+        println!("{prefix} from {:?} at revision {begun}, replaces: {replaces}", point.source());
+        let existing_keys = if replaces { ExistingKeys::Replace } else { ExistingKeys::Keep };
+        let task = RestorePrefix { existing_keys, ..replacing(&server, &point, round, prefix, begun) };
         let mut expected = model(before.clone(), &saved, prefix, replaces, &work.leases);
-        let counted = restore_with_crashes("compare-prefix", &request, 120.0)["changes"].clone();
+        let counted = restore_with_crashes(&point, &RestorePrefix { is_dry_run: true, ..task.clone() }, 120.0);
         let returned = expected.keys().filter(|key| !before.contains_key(*key)).count();
         let differing = expected.iter().filter(|(key, now)| before.get(*key) != Some(now)).count();
         let counts = [returned, differing - returned, before.len() + returned - expected.len()];
-        assert_eq!(["returned", "changed", "deleted"].map(|name| counted[name].clone()), counts);
+        assert_eq!([counted.returned, counted.changed, counted.deleted], counts.map(|count| count as u64));
         assert_eq!(state(&work.client).await.0, begun, "a dry run has written");
 
         let restore =
-            tokio::task::spawn_blocking(move || restore_with_crashes("restore-prefix", &request, patience));
+            tokio::task::spawn_blocking(move || restore_with_crashes(&point, &task, patience));
         let written = work.write_during(&restore).await;
-        let changes = restore.await.unwrap()["changes"].clone();
+        let changes = restore.await.unwrap();
         for (key, value) in &written {
             expected.remove(key);
             expected.extend(value.clone().map(|value| (key.clone(), (value, 0))));
         }
         let after = state(&work.client).await.1;
         let wrong = expected.keys().chain(after.keys()).find(|key| expected.get(*key) != after.get(*key));
-        assert_eq!(wrong.map(|key| key.escape_ascii().to_string()), None, "{changes}");
-        let own: u64 =
-            ["returned", "changed", "deleted"].iter().filter_map(|name| changes[name].as_u64()).sum();
-        assert_eq!(count_events(&mut work.client, begun).await, own as usize + written.len(), "{changes}");
-        points.push((("RESTORE_TARGET", begun.to_string()), before));
+        assert_eq!(wrong.map(|key| key.escape_ascii().to_string()), None, "{changes:?}");
+        let own = changes.returned + changes.changed + changes.deleted;
+        assert_eq!(count_events(&mut work.client, begun).await, own as usize + written.len(), "{changes:?}");
+        points.push((place.to(&begun.to_string()), before));
     }
 }

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::*;
 
-const KEEP: (&str, &str) = ("EXISTING_KEYS", "Keep");
-const SNAPSHOT: (&str, &str) = ("PVC_SUBPATH", "whole.db");
+const KEEP: Change<'_> = &|task| task.existing_keys = ExistingKeys::Keep;
+const SNAPSHOT: Change<'_> = &|task| from_file("whole.db")(task);
 /// A file that the attempt cannot read. It ends there, like one whose Pod is lost during the download.
-const UNREACHABLE: (&str, &str) = ("PVC_SUBPATH", "late.db");
+const UNREACHABLE: Change<'_> = &|task| from_file("late.db")(task);
 
 impl Shared {
     fn save_whole(&self, name: &str) {
@@ -40,7 +40,7 @@ impl Shared {
         for key in ["/a/a", "/a/b", "/a/c"] {
             etcd.put(key, "old").await;
         }
-        etcd.save("/a/", &[]).unwrap();
+        etcd.save("/a/").unwrap();
         etcd.save_whole("whole");
         etcd.delete("/a/c").await;
         etcd
@@ -60,39 +60,39 @@ impl Shared {
         server.until("serves", Probe::serves).await;
         let folder = Folder::new();
         support::shell(&self.folder.0, &format!("cp *.db {}", folder.0.display()));
-        Self { client: server.raw().await, server, folder }
+        Self { client: server.raw().await, server, folder, password: "" }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_that_is_lost_before_its_first_key_overwrites_no_later_write() {
-    for source in [SNAPSHOT, ("PVC_SUBPATH", "one.db")] {
+    for source in ["whole.db", "one.db"] {
         let etcd = Shared::after_a_mistake().await;
         fails(etcd.restore("r", "/a/", &[REPLACE, UNREACHABLE]), &["late.db"]);
         etcd.put("/a/a", "later").await;
         etcd.put("/a/new", "later").await;
         etcd.delete("/a/b").await;
-        let outcome = etcd.restore("r", "/a/", &[REPLACE, source]);
+        let outcome = etcd.restore("r", "/a/", &[REPLACE, &from_file(source)]);
         assert_eq!(etcd.show().await, "a=later c=old new=later", "{source:?}");
         // Only the file of a prefix promises an exact match.
-        assert_eq!(outcome.is_ok(), source == SNAPSHOT, "{outcome:?}");
+        assert_eq!(outcome.is_ok(), source == "whole.db", "{outcome:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_key_that_returns_changes_or_goes_has_a_revision_of_its_own() {
-    for source in [SNAPSHOT, ("PVC_SUBPATH", "one.db")] {
+    for source in ["whole.db", "one.db"] {
         let mut etcd = Shared::start("3.6", &[]).await;
         etcd.fill("/a/gone", 200, 10).await;
         etcd.fill("/a/changed", 40, 10).await;
-        etcd.save("/a/", &[]).unwrap();
+        etcd.save("/a/").unwrap();
         etcd.save_whole("whole");
         let saved = etcd.under("/a/").await;
         etcd.delete("/a/gone").await;
         etcd.fill("/a/changed", 40, 11).await;
         etcd.fill("/a/new", 40, 10).await;
         let options = WatchOptions::new().with_prefix().with_start_revision(etcd.revision().await + 1);
-        etcd.restore("r", "/a/", &[REPLACE, source]).unwrap();
+        etcd.restore("r", "/a/", &[REPLACE, &from_file(source)]).unwrap();
         assert!(etcd.under("/a/").await == saved);
 
         let (mut watch, mut revisions) = (etcd.client.watch("/a/", Some(options)).await.unwrap(), Vec::new());
@@ -114,9 +114,9 @@ async fn a_value_that_is_nested_100_000_deep_returns_whole() {
     etcd.save_whole("whole");
     let saved = etcd.under("/a/").await;
     etcd.delete("/a/deep").await;
-    let changes = etcd.restore("r", "/a/", &[REPLACE, SNAPSHOT]).unwrap()["changes"].clone();
+    let changes = etcd.restore("r", "/a/", &[REPLACE, SNAPSHOT]).unwrap().changes.unwrap();
     assert!(etcd.under("/a/").await == saved);
-    assert_eq!((&changes["returned"], &changes["terminating"]), (&json!(1), &json!(1)));
+    assert_eq!((changes.returned, changes.terminating), (1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,8 +125,8 @@ async fn a_key_that_has_returned_and_was_deleted_again_does_not_return_twice() {
     etcd.interrupt("r", "/b/", &[KEEP]).await;
     etcd.delete("/b/0000").await;
     etcd.compact().await;
-    let changes = etcd.restore("r", "/b/", &[KEEP, SMALL_REQUESTS]).unwrap()["changes"].clone();
-    assert_eq!((etcd.under("/b/").await.len(), &changes["returned"]), (153, &json!(154)));
+    let changes = etcd.restore("r", "/b/", &[KEEP, SMALL_REQUESTS]).unwrap().changes.unwrap();
+    assert_eq!((etcd.under("/b/").await.len(), changes.returned), (153, 154));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,8 +167,8 @@ async fn only_live_keys_count_against_the_room_and_a_compaction_makes_it() {
     while count_in_use().await < QUOTA / 100 * 78 {
         etcd.fill("/busy/", 20, 30_000).await;
     }
-    let limit = ("MAX_DATABASE_BYTES", &*QUOTA.to_string());
-    let never_compacted = [KEEP, SNAPSHOT, limit, ("KEEPS_HISTORY", "true")];
+    let limit: Change<'_> = &|task| task.limits.database = QUOTA.cast_unsigned();
+    let never_compacted: [Change<'_>; 4] = [KEEP, SNAPSHOT, limit, &|task| task.keeps_history = true];
     fails(etcd.restore("kept", "/a/", &never_compacted), &["a retention of 0", "Nothing was changed"]);
 
     // As the operator does it.
@@ -180,9 +180,10 @@ async fn only_live_keys_count_against_the_room_and_a_compaction_makes_it() {
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };
-    let env = etcd.request("r", "/a/", &[KEEP, SNAPSHOT, limit]);
+    let (place, task) = (etcd.place(""), etcd.request("r", "/a/", &[KEEP, SNAPSHOT, limit]));
+    let restore = tokio::task::spawn_blocking(move || read_artifact(&restore_prefix(&place, task)));
     tokio::select! {
-        outcome = tokio::task::spawn_blocking(|| run("restore-prefix", env)) => drop(outcome.unwrap().unwrap()),
+        outcome = restore => drop(outcome.unwrap().unwrap()),
         () = compact => {}
     }
     assert!(etcd.under("/a/").await == saved);
@@ -210,7 +211,7 @@ async fn after_its_cluster_got_raised_revisions_a_restore_goes_on_only_with_its_
     for (file, expected) in [("before.db", "a=later b=old"), ("during.db", "a=later b=old c=old")] {
         let etcd = etcd.continue_from(file).await;
         etcd.put("/a/a", "later").await;
-        let outcome = etcd.restore("r", "/a/", &[REPLACE, SNAPSHOT, ("DATA_REPLACED", "101")]);
+        let outcome = etcd.restore("r", "/a/", &[REPLACE, SNAPSHOT, &|task| task.data_replaced = 101]);
         assert_eq!(etcd.show().await, expected, "{outcome:?}");
         assert_eq!(
             outcome.is_err_and(|why| why.contains("restored in place or recovered")),
@@ -226,7 +227,7 @@ async fn the_progress_of_a_release_without_lanes_is_resumed() {
     for key in keys {
         etcd.put(format!("/a/{key}"), "x").await;
     }
-    let checksum = etcd.save("/a/", &[]).unwrap()["checksum"].clone();
+    let checksum = etcd.save("/a/").unwrap().checksum;
     let pairs = keys.map(|key| format!("\x0a\x04/m/{key}\x2a\x01x")).concat();
     let changes = json!({"returned": 1, "changed": 0, "deleted": 0, "unchanged": 0, "writtenMeanwhile": 0,
         "leaseEnded": 0, "terminating": 0, "revisionBefore": 4});
@@ -238,11 +239,11 @@ async fn the_progress_of_a_release_without_lanes_is_resumed() {
     ] {
         let prefix = format!("/{uid}/");
         (record["prefix"], record["created"], record["checksum"]) =
-            (json!(prefix), json!(100), checksum.clone());
+            (json!(prefix), json!(100), json!(checksum));
         etcd.put(format!("{prefix}1"), first).await;
         etcd.put(format!("etcd-operator.prefix-restore.{uid}"), record.to_string()).await;
-        let changes = etcd.restore(uid, &prefix, &[existing]).unwrap()["changes"].clone();
-        assert_eq!(changes["returned"], if uid == "c" { 2 } else { 3 }, "{uid}");
+        let changes = etcd.restore(uid, &prefix, &[existing]).unwrap().changes.unwrap();
+        assert_eq!(changes.returned, if uid == "c" { 2 } else { 3 }, "{uid}");
         assert_eq!(etcd.under(&prefix).await, etcd.under("/a/").await, "{uid}");
     }
 }

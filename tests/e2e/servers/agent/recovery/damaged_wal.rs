@@ -8,7 +8,6 @@ use std::{
 };
 
 use etcd_client::ResponseHeader;
-use etcd_operator_core::termination_message::AFTER_WAL_REPAIR;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -82,16 +81,16 @@ impl LastCopy {
     }
 
     fn agent(&self) -> Command {
-        let mut agent = agent(&self.server);
-        agent.env("RECOVERY_CLUSTER_ID", format!("{:016x}", self.header.cluster_id()));
-        agent
+        agent(&self.server, Some(format!("{:016x}", self.header.cluster_id())))
     }
 
-    /// Recovers, and checks that the member serves alone, with its IDs and all keys. Returns the agent's log.
-    async fn recover(&mut self, fault: &str) -> String {
-        let (case, output) = (format!("etcd {}, {fault}", self.minor), self.agent().output().unwrap());
+    /// Recovers, and checks that the member serves alone, with its IDs and all keys. Returns the agent's log, and whether it
+    /// has repaired the WAL.
+    async fn recover(&mut self, fault: &str) -> (String, bool) {
+        let (case, Attempt { output, outcome }) = (format!("etcd {}, {fault}", self.minor), Attempt::run(self.agent()));
         let log = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
         assert!(output.status.success(), "{case}: {log}");
+        let Some(Outcome::Raised { has_repaired_wal, .. }) = outcome else { panic!("{case}: {outcome:?}") };
         self.server.spawn("existing", &self.server.itself());
         self.server.until("serves", Probe::serves).await;
         assert!(all_keys(&self.server).await.unwrap() == self.keys, "{case}: the keys differ");
@@ -101,7 +100,7 @@ impl LastCopy {
         assert!(status.header().unwrap().revision() > 1_000_000_000, "{case}");
         let list = member_list(&self.server);
         assert_eq!(list.lines().count(), 1, "{case}: {list}");
-        log
+        (log, has_repaired_wal)
     }
 
     async fn takes_a_new_member(&self) {
@@ -125,8 +124,8 @@ async fn a_database_that_is_ahead_of_its_wal_keeps_all_of_its_data() {
     for minor in super::super::server::minors() {
         let mut copy = LastCopy::new(minor, &[]).await;
         copy.damage(OLDER_WAL);
-        let log = copy.recover("an older WAL").await;
-        assert!(log.contains("the WAL ends before the database") && log.contains(AFTER_WAL_REPAIR), "{log}");
+        let (log, has_repaired_wal) = copy.recover("an older WAL").await;
+        assert!(log.contains("the WAL ends before the database") && has_repaired_wal, "{log}");
         assert!(!copy.server.data().join("member/wal.replaced").exists());
         copy.takes_a_new_member().await;
 
@@ -136,7 +135,8 @@ async fn a_database_that_is_ahead_of_its_wal_keeps_all_of_its_data() {
         let has_key = |page: &&mut [u8]| page.windows(8).any(|bytes| bytes == b"later/50");
         pages.chunks_mut(4_096).filter(has_key).for_each(|page| page.fill(0));
         fs::write(database, pages).unwrap();
-        assert!(!copy.agent().output().unwrap().status.success());
+        let failed = Attempt::run(copy.agent());
+        assert!(failed.message().is_err() && failed.cause() == Some(Cause::AfterWalRepair), "{failed:?}");
         let kept = copy.server.data().join("member/wal.replaced").join(copy.wal().file_name().unwrap());
         assert!(fs::read(kept).unwrap() == wal, "the WAL outlasts a database that is damaged too");
     }
@@ -151,7 +151,7 @@ mod slow {
             let mut copy = LastCopy::new(minor, &["--snapshot-count=100"]).await;
             // Its commit index is behind the database, because etcd writes the hard state only with the next entry.
             copy.damage("true");
-            assert!(!copy.recover("a whole WAL").await.contains(AFTER_WAL_REPAIR));
+            assert!(!copy.recover("a whole WAL").await.1, "it is repaired");
             for (fault, script) in [
                 ("no WAL", "rm -r data/member/wal"),
                 ("no raft snapshot", "rm data/member/snap/*.snap && cp older-db data/member/snap/db"),
@@ -178,7 +178,7 @@ mod slow {
             let (mut wal, at) = copy.offset_of("later/10");
             wal[at / 512 * 512..][..512].fill(0);
             fs::write(copy.wal(), wal).unwrap();
-            assert!(copy.recover("a sector of zeros").await.contains("wal.damaged.2 has what is left"));
+            assert!(copy.recover("a sector of zeros").await.0.contains("wal.damaged.2 has what is left"));
             shell(copy.server.dir(), "diff -r older-wal data/member/wal.damaged");
 
             // As in a Pod without the agent.
