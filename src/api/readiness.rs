@@ -4,6 +4,7 @@
 //! Helm fails a release as soon as it sees Stalled. So nothing that may resolve itself during an installation is Stalled,
 //! such as a Secret that is not issued yet or a Pod that waits for its node.
 
+use etcd_operator_core::reason::Class;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::{
@@ -13,45 +14,6 @@ use crate::{
         is_true, upsert,
     },
 };
-
-/// Reasons for which an EtcdCluster does not reach its spec until a user intervenes.
-const STALL_A_CLUSTER: [Reason; 11] = [
-    Reason::RequestExpired,
-    Reason::StorageChangeRefused,
-    Reason::QuotaChangeRefused,
-    Reason::RolledBack,
-    Reason::InvalidSpec,
-    Reason::VersionStepRefused,
-    Reason::AllMembersLost,
-    Reason::ForeignClusterID,
-    Reason::UnexplainedMember,
-    Reason::MemberIdMismatch,
-    Reason::AuthRequiredNotConfigured,
-];
-
-/// Reasons of Progressing=False with nothing left to do. Clients that are to move to TLS may themselves wait for Ready.
-const SETTLED: [Reason; 5] = [
-    Reason::Reconciled,
-    Reason::Paused,
-    Reason::ReconcilePaused,
-    Reason::AwaitingClients,
-    Reason::OutsideMaintenanceWindow,
-];
-
-/// Reasons of Ready=False that are failures, on all other kinds.
-const FAILURES: [Reason; 11] = [
-    Reason::InvalidSpec,
-    Reason::OperatorImageUnknown,
-    Reason::SnapshotFailed,
-    Reason::SnapshotRefused,
-    Reason::StaleBackup,
-    Reason::VerificationFailed,
-    Reason::DefragFailed,
-    Reason::VolumeMissing,
-    Reason::VolumeReplaced,
-    Reason::MemoryLost,
-    Reason::RemovedFromEtcd,
-];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -80,7 +42,7 @@ impl Readiness<'_> {
         let (reason, message) = reason_and_message(find(self.conditions, READY));
         let state = match reason {
             _ if is_true(self.conditions, READY) => State::Idle,
-            _ if failed || FAILURES.contains(&reason) => State::Stalled,
+            _ if failed || reason.is(Class::Failure) => State::Stalled,
             Reason::Paused | Reason::ScheduleSuspended => State::Idle,
             _ => State::Reconciling,
         };
@@ -101,17 +63,12 @@ impl Readiness<'_> {
     }
 
     fn set(self, state: State, reason: Reason, message: &str) {
-        let mut changed = false;
         for (kind, holds) in [(RECONCILING, state == State::Reconciling), (STALLED, state == State::Stalled)]
         {
             let message = if holds { message } else { "" };
-            changed |=
-                upsert(self.conditions, kind, holds.into(), reason, message, self.generation, self.now);
+            upsert(self.conditions, kind, holds.into(), reason, message, self.generation, self.now);
         }
-        // An older CRD prunes the field. Its absence alone must not cause a write loop.
-        if changed || self.observed_generation.is_some() {
-            *self.observed_generation = self.generation;
-        }
+        *self.observed_generation = self.generation;
     }
 }
 
@@ -151,7 +108,7 @@ fn judge(
     let progress = reason(progressing);
 
     let stalls = |condition: &Option<&Condition>| {
-        STALL_A_CLUSTER.contains(&reason(*condition)) || lasting == Some(reason(*condition))
+        reason(*condition).is(Class::Stalls) || lasting == Some(reason(*condition))
     };
     // The deadline of an earlier spec says nothing about the spec that corrects it.
     let overdue = accepted && matches!(progress, Reason::BootstrapFailed | Reason::DeadlineExceeded);
@@ -170,7 +127,7 @@ fn judge(
         .filter(|c| c.status == "False" && !paused && reason(Some(c)) != Reason::UsersLeftBehind);
     let unmet = [
         (is(degraded, "True") || reason(degraded) == Reason::OperatorCutOff, degraded),
-        (!is(progressing, "False") || !SETTLED.contains(&progress), progressing),
+        (!is(progressing, "False") || !progress.is(Class::Settled), progressing),
         (!is(available, "True") && !paused, available),
         (!is(degraded, "False"), degraded),
         (users.is_some(), users),

@@ -2,6 +2,7 @@
 //!
 //! A spec names its Secrets, so it has few places for a secret value: a URL, and an annotation for another tool.
 
+use etcd_operator_task::ClientTlsMode;
 use serde_json::{Value, json};
 
 use crate::{ClientTls, EtcdCluster, EtcdClusterSpec, SelfSigned};
@@ -25,29 +26,6 @@ const SECRET_WORDS: [&str; 10] = [
     "clientsecret",
     "authorization",
 ];
-
-/// What the client port asks of a connection, weakest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ClientTlsMode {
-    /// Plaintext.
-    None,
-    /// TLS, without a client certificate.
-    Server,
-    /// mTLS.
-    Mutual,
-}
-
-impl ClientTlsMode {
-    /// Its name in a catalog entry.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::None => "None",
-            Self::Server => "Server",
-            Self::Mutual => "Mutual",
-        }
-    }
-}
 
 impl EtcdCluster {
     /// The spec for a backup of this cluster. Members keep TLS or mTLS that has left the spec until a user confirms that. The

@@ -28,10 +28,10 @@ pub mod status;
 pub mod topics;
 
 pub use evidence::{
-    endpoint, health, lost, lost_node, running, state::set_member_states, termination_message, volume,
+    endpoint, health, lost, lost_node, running, state::set_member_states, volume,
 };
 pub use facts::{
-    accounts, api, backoff, certificates, clients, condition, disk, etcd, former, history, ids, jwt, links,
+    accounts, api, backoff, certificates, clients, condition, disk, etcd, exit, former, history, ids, jwt, links,
     login, no_proxy, nodes, observed, patches, reason, record, revision, scheduler, situation, spec, stage,
-    starts, state, time, version, view, wal, window,
+    starts, state, termination_message, time, version, view, wal, window,
 };

@@ -127,7 +127,7 @@ impl Overview {
                 .clone()
                 .map(|it| Expiry { certificate: it.certificate, at: show_time(it.at) }),
             findings,
-            not_checked: environment.unreadable.clone(),
+            not_checked: environment.not_checked(),
             lines: Vec::new(),
         };
         let when = |time: Time| format!("{} ({})", show_time(time), ago(time, now));
@@ -152,7 +152,7 @@ impl Overview {
         };
         let quota = overview.quota.as_ref();
         let unknown = |is_unknown: bool| is_unknown.then(|| "unknown".to_owned());
-        let unread = Vec::from_iter(environment.unreadable.iter().filter_map(|it| it.split(". ").next()));
+        let unread = Vec::from_iter(environment.unreadable.iter().map(|(what, _)| what.as_str()));
         let lines = [
             ("Version", Some(overview.version())),
             ("Rollout", Some(overview.rollout())),

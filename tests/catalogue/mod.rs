@@ -8,7 +8,7 @@ mod status;
 use std::{fmt::Write as _, fs, path::Path};
 
 use etcd_operator_kubectl::doctor::{OperatorState, findings};
-use etcd_operator_kubernetes::convert::diagnosis::problem;
+use etcd_operator_kubernetes::convert::diagnosis::{problem, stored_problem};
 use recording::Recording;
 use serde_json::json;
 
@@ -76,9 +76,10 @@ fn the_first_finding_names_the_true_cause_once_and_an_action() {
             first.severity, first.what, first.why, first.advice
         );
 
-        let conditions = &mut observed.cluster.status.as_mut().unwrap().conditions;
+        let status = observed.cluster.status.as_mut().unwrap();
+        let (cause, conditions) = (stored_problem(status), &mut status.conditions);
         assert!(
-            !expected.by_operator || problem(conditions) == Some(first.reason),
+            !expected.by_operator || problem(conditions, cause) == Some(first.reason),
             "{name}: {conditions:#?}"
         );
         conditions.clear();

@@ -1,6 +1,6 @@
 //! Whether a cluster's backups work.
 
-use crate::{condition::ReasonMessage, reason::Reason};
+use crate::{condition::ReasonMessage, reason::{Class, Reason}};
 
 /// An EtcdSnapshotSchedule, or an EtcdSnapshot without one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,14 +11,20 @@ pub struct BackupView {
     pub ready: Option<ReasonMessage>,
 }
 
+impl BackupView {
+    /// Why the backup fails. None if it does not.
+    pub fn failure(&self) -> Option<&ReasonMessage> {
+        // The cluster reports the alarm itself, and a schedule may come before its cluster.
+        self.ready.as_ref().filter(|(reason, _)| {
+            reason.is_warning() && !matches!(reason, Reason::CorruptAlarm | Reason::ClusterNotFound)
+        })
+    }
+}
+
 /// The message for all of these that fail. None if none does.
 pub fn failing_backups(all: &[BackupView]) -> Option<String> {
-    // The cluster reports the alarm itself, and a schedule may come before its cluster.
-    let fails = |reason: Reason| {
-        reason.is_warning() && !matches!(reason, Reason::CorruptAlarm | Reason::ClusterNotFound)
-    };
     let message = |backup: &BackupView| {
-        let (reason, message) = backup.ready.as_ref().filter(|(reason, _)| fails(*reason))?;
+        let (reason, message) = backup.failure()?;
         Some(format!("{} says {reason}: {message}", backup.object))
     };
     let messages: Vec<String> = all.iter().filter_map(message).collect();
@@ -27,17 +33,6 @@ pub fn failing_backups(all: &[BackupView]) -> Option<String> {
 
 /// The message for those that fail for a cause that a lost quorum does not explain. A restore may depend on them.
 pub(super) fn failing_in_store(all: &[BackupView]) -> Option<String> {
-    use Reason::*;
-    let needs_etcd = |backup: &BackupView| {
-        matches!(
-            backup.ready,
-            Some((BackupLagging | SnapshotFailed | SnapshotRetried | SnapshotSkipped | StaleBackup, _))
-        )
-    };
-    failing_backups(&Vec::from_iter(all.iter().filter(|backup| !needs_etcd(backup)).cloned()))
-}
-
-/// Whether a message from [`failing_backups`] names a backup with this reason. The condition BackupsFailing stores only the message.
-pub fn names_backup_reason(message: &str, reason: Reason) -> bool {
-    message.contains(&format!(" says {reason}: "))
+    let is_in_store = |backup: &&BackupView| backup.failure().is_some_and(|(why, _)| !why.is(Class::NeedsQuorum));
+    failing_backups(&Vec::from_iter(all.iter().filter(is_in_store).cloned()))
 }

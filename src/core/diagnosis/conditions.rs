@@ -3,8 +3,8 @@
 use super::{Finding, Rank, Severity, ranked};
 use crate::{
     condition::{Condition, ConditionStatus},
-    reason::Reason,
-    status::{ISOLATED, REACHES_NO_PEER, Report, UNBOUND},
+    reason::{Class, Reason},
+    status::Report,
 };
 
 /// The conditions of an EtcdCluster that the others are derived from. Where two have the same rank, the earlier is the cause.
@@ -28,10 +28,14 @@ pub enum ConditionType {
     DisruptionsAllowed,
 }
 
-/// The reason of the first finding. None if nothing needs a user, as during a bring-up or a rollout.
-pub fn problem<'a>(conditions: impl IntoIterator<Item = (ConditionType, &'a Condition)>) -> Option<Reason> {
+/// The reason of the first finding. None if nothing needs a user, as during a bring-up or a rollout. `cause` is
+/// [`Report::cause`].
+pub fn problem<'a>(
+    conditions: impl IntoIterator<Item = (ConditionType, &'a Condition)>,
+    cause: Option<Reason>,
+) -> Option<Reason> {
     let needs_user = |reason: &Reason| reason.is_warning() || *reason == Reason::ReconcilePaused;
-    ranked(findings(conditions)).into_iter().map(|finding| finding.reason).find(needs_user)
+    ranked(findings(conditions, cause)).into_iter().map(|finding| finding.reason).find(needs_user)
 }
 
 /// The same for the conditions of a report.
@@ -45,11 +49,12 @@ pub fn problem_of(report: &Report) -> Option<Reason> {
         (ConditionType::ClientsReady, report.clients.as_ref()),
         (ConditionType::SpecWarnings, report.spec_warnings.as_ref()),
     ];
-    problem(all.into_iter().filter_map(|(kind, condition)| Some((kind, condition?))))
+    problem(all.into_iter().filter_map(|(kind, condition)| Some((kind, condition?))), report.cause)
 }
 
 pub(super) fn findings<'a>(
     conditions: impl IntoIterator<Item = (ConditionType, &'a Condition)>,
+    cause: Option<Reason>,
 ) -> Vec<Finding> {
     let mut conditions = Vec::from_iter(conditions);
     conditions.sort_by_key(|(kind, _)| *kind);
@@ -61,7 +66,7 @@ pub(super) fn findings<'a>(
     let restarts = holds(ConditionType::Progressing, &[Reason::RollingUpdate, Reason::TlsChanging]);
     let finding = |(kind, c): &(ConditionType, &Condition)| {
         let severity = severity(*kind, c).filter(|_| !(restarts && c.reason == Reason::MembersUnhealthy))?;
-        Some(match cause_in_message(c) {
+        Some(match cause.filter(|cause| is_behind(*cause, *kind, c.reason)) {
             Some(cause) => Finding::new(Rank::Fault, severity.max(Severity::Warning), cause, &c.message),
             None => Finding::new(rank(*kind, c.reason), severity, c.reason, &c.message),
         })
@@ -69,16 +74,16 @@ pub(super) fn findings<'a>(
     conditions.iter().filter_map(finding).collect()
 }
 
-/// The cause that only the condition's message names. The condition's reason names the symptom, such as `PodUnschedulable`, and a
-/// condition has no other field for the cause.
-fn cause_in_message(c: &Condition) -> Option<Reason> {
-    let causes = [
-        (UNBOUND, Reason::VolumeNotBound),
-        (REACHES_NO_PEER, Reason::CannotJoin),
-        (ISOLATED, Reason::PeerUnreachable),
-    ];
-    let (_, cause) = causes.into_iter().find(|(words, _)| c.message.contains(words))?;
-    (c.reason != Reason::RolledBack).then_some(cause)
+/// Whether a condition with this reason reports only the symptom of `cause`.
+fn is_behind(cause: Reason, kind: ConditionType, reason: Reason) -> bool {
+    let is_blocked = reason.is(Class::QuotesCause)
+        && (kind == ConditionType::Progressing || reason == Reason::BootstrapFailed);
+    match cause {
+        Reason::VolumeNotBound => is_blocked || reason == Reason::PodUnschedulable,
+        Reason::CannotJoin => is_blocked || reason == Reason::PodCrashLooping,
+        Reason::PeerUnreachable => reason == Reason::MembersUnhealthy,
+        _ => false,
+    }
 }
 
 /// None if the condition is normal.
@@ -101,19 +106,8 @@ fn rank(kind: ConditionType, reason: Reason) -> Rank {
     match (kind, reason) {
         (_, BudgetExhausted | DeadlineExceeded) => Rank::Progress,
         _ if kind > ConditionType::Progressing => Rank::Aside,
-        (
-            _,
-            NodeLost | VolumeMissing | VolumeReplaced | VolumeTerminating | VolumeFull | MemoryLost
-            | DataDirectoryEmpty | DataDamaged | PodUnschedulable | ImagePullFailed | PodCrashLooping
-            | PodOutOfMemory | PodCannotStart | PodEnded | RestoreFailed | MemberStuck | PeerUnreachable
-            | NoSpaceAlarm | CorruptAlarm | CertificateExpired | AllMembersLost | Recovering
-            | RestoringInPlace,
-        ) => Rank::Fault,
-        (
-            _,
-            QuorumLost | ClusterUnreachable | MembersUnhealthy | BootstrapFailed | OperatorCutOff
-            | NotKnownYet,
-        ) => Rank::Symptom,
+        _ if reason.is(Class::Fault) => Rank::Fault,
+        _ if reason.is(Class::Symptom) => Rank::Symptom,
         (_, ReconcilePaused) => Rank::Halt,
         (ConditionType::Available, _) if !reason.is_warning() => Rank::Symptom,
         _ if !reason.is_warning() => Rank::Progress,

@@ -7,14 +7,14 @@ mod backups;
 mod conditions;
 mod observed;
 
-pub use backups::{BackupView, failing_backups, names_backup_reason};
+pub use backups::{BackupView, failing_backups};
 pub use conditions::{ConditionType, problem, problem_of};
 pub use observed::{Expiry, OperatorState, Surroundings};
 
 use crate::{
     condition::{Condition, punctuate},
     ids::MemberName,
-    reason::Reason,
+    reason::{Class, Reason},
     running::may_have_quorum,
     situation::ClusterSituation,
     topics::{membership::adoption, recovery::way_out},
@@ -101,7 +101,8 @@ pub fn diagnose(
     conditions: &[(ConditionType, Condition)],
     surroundings: &Surroundings,
 ) -> Vec<Finding> {
-    let mut reported = conditions::findings(conditions.iter().map(|(kind, condition)| (*kind, condition)));
+    let conditions = conditions.iter().map(|(kind, condition)| (*kind, condition));
+    let mut reported = conditions::findings(conditions, surroundings.problem);
     if surroundings.operator != OperatorState::Running {
         // Nothing has kept these up to date.
         reported.retain(|finding| matches!(finding.rank, Rank::Halt | Rank::Refusal | Rank::Aside));
@@ -110,7 +111,7 @@ pub fn diagnose(
     let mut all = observed::faults(s, surroundings);
     all.extend(reported);
     all.extend(observed::others(s, surroundings));
-    if all.iter().any(|finding| finding.severity == Severity::Outage && NO_QUORUM.contains(&finding.reason)) {
+    if all.iter().any(|finding| finding.severity == Severity::Outage && finding.reason.is(Class::NoQuorum)) {
         // No snapshot or write can be read, so neither the recorder nor the store is to blame.
         all.retain(|finding| finding.reason != Reason::BackupFailing);
         let damaged = surroundings.backups.as_deref().and_then(backups::failing_in_store);
@@ -124,7 +125,7 @@ pub fn diagnose(
     }
     let mut all = ranked(all);
     // A cluster that starts or stops on request does not serve either. That is an outage only if something else is wrong.
-    let is_planned = |f: &Finding| PLANNED.contains(&f.reason);
+    let is_planned = |f: &Finding| f.reason.is(Class::Planned);
     if all.iter().all(|f| is_planned(f) || f.rank >= Rank::Aside) {
         all.iter_mut().filter(|f| is_planned(f)).for_each(|f| f.severity = Severity::Hint);
         all.sort_by_key(|f| f.severity == Severity::Hint);
@@ -146,16 +147,11 @@ pub fn remedy(s: &ClusterSituation, reason: Reason) -> Option<String> {
     .or_else(|| reason.remedy())
 }
 
-const NO_QUORUM: [Reason; 5] = [
-    Reason::QuorumLost,
-    Reason::ClusterUnreachable,
-    Reason::AllMembersLost,
-    Reason::Recovering,
-    Reason::RestoringInPlace,
-];
-
-const PLANNED: [Reason; 4] =
-    [Reason::WaitingForSeed, Reason::AuthPending, Reason::Dormant, Reason::MemberWoken];
+/// Whether the [`remedy`] of this reason gives up writes, so that a user must know what the backup has.
+pub fn offers_restore(s: &ClusterSituation, reason: Reason) -> bool {
+    matches!(reason, Reason::QuorumLost | Reason::AllMembersLost)
+        || (reason == Reason::ClusterUnreachable && way_out::advice(s).is_some())
+}
 
 /// Sorts the findings, and drops each that an earlier one repeats or explains.
 fn ranked(mut all: Vec<Finding>) -> Vec<Finding> {

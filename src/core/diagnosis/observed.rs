@@ -48,6 +48,8 @@ pub struct Expiry {
 pub struct Surroundings {
     /// Whether an operator runs.
     pub operator: OperatorState,
+    /// `status.problem`, which may name the cause behind a condition.
+    pub problem: Option<Reason>,
     /// When the spec was edited, if the status does not describe that generation.
     pub unobserved_since: Option<Time>,
     /// The members whose node is not Ready or is gone, each with a sentence about it.

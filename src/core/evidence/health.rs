@@ -258,7 +258,7 @@ pub(crate) fn is_on_probation(s: &ClusterSituation, m: &MemberFacts) -> bool {
     }
     let is_young =
         |voter: &MemberFacts| serving_since(voter).is_some_and(|since| s.now.since(since) < RESET_AFTER);
-    let crashed_before = |good: &LastGood| good.retry.is_some_and(|retry| retry.crashed == Some(true));
+    let crashed_before = |good: &LastGood| good.retry.is_some_and(|retry| retry.crashed);
     let is_retried = fallback(s).is_some_and(crashed_before) && s.voters().any(is_young);
     has_target(s, m) && (has_crashed(s, m) || is_retried)
 }

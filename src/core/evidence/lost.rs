@@ -13,7 +13,7 @@ use crate::{
     reason::Reason,
     running::{is_up, is_up_to_date, runs_elsewhere},
     situation::{ClusterSituation, MemberFacts},
-    termination_message::{self, Cause},
+    termination_message::Cause,
     view::{PodFailure, PodView, Presence},
     volume::{is_foreign, is_memory_lost, is_volume_doomed},
 };
@@ -105,7 +105,7 @@ pub(crate) fn fatal_exit(m: &MemberFacts) -> Option<Reason> {
         return None;
     }
     match pod.trouble.as_ref()? {
-        PodFailure::CrashLooping(message) => match termination_message::cause(message) {
+        PodFailure::CrashLooping(exit) => match exit.cause {
             // Before its first answer, the member may just not have reached its peers, or have started with an outdated
             // list.
             Cause::EmptyDataDirectory => m.member.had_data().then_some(Reason::DataDirectoryEmpty),

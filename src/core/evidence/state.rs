@@ -14,7 +14,7 @@ use crate::{
     running::{Running, STUCK, is_up, largest_database, predates_metadata, stalled_for, time_to_load},
     situation::{ClusterSituation, MemberFacts},
     state::MemberState::{self, BackOff, Failed, Lost, Progressing, Ready, Stalled},
-    termination_message::{Cause, cause},
+    termination_message::Cause,
     view::{PodFailure, PodView},
 };
 
@@ -27,7 +27,7 @@ pub fn set_member_states(s: &mut ClusterSituation) {
 
 fn state(s: &ClusterSituation, m: &MemberFacts) -> MemberState {
     let exit = match m.trouble() {
-        Some(PodFailure::CrashLooping(message)) => Some(cause(message)),
+        Some(PodFailure::CrashLooping(exit)) => Some(exit.cause),
         _ => None,
     };
     // A new member also exits on its empty directory if it reaches no peer.

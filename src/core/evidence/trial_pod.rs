@@ -53,9 +53,8 @@ fn earns_retry(s: &ClusterSituation) -> bool {
 /// What the retry waits for, in a cluster of the present size.
 pub(crate) fn awaits(s: &ClusterSituation) -> Option<Awaits> {
     let retry = retry(s)?;
-    let has_crashed = retry.crashed != Some(false);
     Some(match retry.awaits(s.now) {
-        Awaits::TrialPod if has_crashed && !s.has_spare_voter() => Awaits::Request,
+        Awaits::TrialPod if retry.crashed && !s.has_spare_voter() => Awaits::Request,
         Awaits::SpareVoter if !s.has_spare_voter() => Awaits::Request,
         awaits => awaits,
     })

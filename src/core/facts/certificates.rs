@@ -44,6 +44,17 @@ pub enum CertificateKind {
     Peer,
 }
 
+impl CertificateKind {
+    /// The name of cert-manager's Certificate in this cluster.
+    pub fn name(self, cluster: &str) -> String {
+        match self {
+            Self::Server => format!("{cluster}-server"),
+            Self::OperatorClient => format!("{cluster}-operator-client"),
+            Self::Peer => format!("{cluster}-peer"),
+        }
+    }
+}
+
 /// A CA certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Ca {

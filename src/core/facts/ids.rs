@@ -80,6 +80,7 @@ macro_rules! text_id {
 
 text_id!(
     /// A Kubernetes object's UID: the only identity that a deleted and re-created object does not share.
+    #[derive(Default)]
     Uid
 );
 text_id!(

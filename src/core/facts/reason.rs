@@ -7,8 +7,41 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// How the operator and the plugin treat a reason. Each reason lists its classes in brackets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// It keeps etcd from serving.
+    Fault,
+    /// Members do not serve, for a cause that the reason does not name.
+    Symptom,
+    /// A change is under way or late, and the message names the member that blocks the change.
+    QuotesCause,
+    /// No quorum serves, so no backup can be taken.
+    NoQuorum,
+    /// The cluster starts or stops on request.
+    Planned,
+    /// A part of the spec is not applied.
+    Refusal,
+    /// An EtcdCluster does not reach its spec until a user acts.
+    Stalls,
+    /// With Progressing=False, nothing is left to do. Clients that are to move to TLS may themselves wait for Ready.
+    Settled,
+    /// With Ready=False, an object of any kind but EtcdCluster has failed.
+    Failure,
+    /// The operator changes no member until a user removes the problem.
+    Halt,
+    /// The set of members is certain during this halt, so a lost Pod is still replaced.
+    ReplacesPods,
+    /// The operator cannot log in to etcd.
+    LockedOut,
+    /// A user cures it in etcd, where no watch sees that. The status follows with the operator's next probe.
+    CuredInEtcd,
+    /// A lost quorum explains this failure of a backup.
+    NeedsQuorum,
+}
+
 macro_rules! reasons {
-    ($( $(#[doc = $doc:literal])+ $severity:ident $name:ident, )+) => {
+    ($( $(#[doc = $doc:literal])+ $severity:ident $name:ident $([$($class:ident),+])?, )+) => {
         /// The reason of a condition or an Event.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Reason { $( $(#[doc = $doc])+ $name, )+ }
@@ -35,10 +68,20 @@ macro_rules! reasons {
                 matches!(self.severity(), Severity::Reserved)
             }
 
+            /// Whether the reason has this class.
+            #[must_use]
+            pub fn is(self, class: Class) -> bool {
+                self.classes().contains(&class)
+            }
+
             /// What the reason means and what to do next, in Markdown.
             #[must_use]
             pub const fn help(self) -> &'static str {
                 match self { $( Self::$name => concat!($( $doc, "\n" ),+).trim_ascii(), )+ }
+            }
+
+            const fn classes(self) -> &'static [Class] {
+                match self { $( Self::$name => &[$($(Class::$class),+)?], )+ }
             }
 
             const fn severity(self) -> Severity {
@@ -62,32 +105,32 @@ reasons! {
     /// The cluster is scaled to zero, so no Pod runs. Every member keeps its volume.
     ///
     /// Raise replicas to resume, as with `kubectl scale etcdcluster <cluster> --replicas=3`.
-    Normal Paused,
+    Normal Paused [Settled],
     /// etcd has no quorum and accepts no writes. The operator removes no member and starts no new cluster.
     ///
     /// Bring back the Pods and nodes of the missing members. Only if they are gone for good, [recover from one
     /// member](restore.md#recover-a-lost-quorum) with `kubectl etcd recover <cluster>`. That loses the writes that only the
     /// other members had. If no member has data, [restore a backup](restore.md#restore-in-place) with `kubectl etcd restore <cluster>
     /// --in-place --skip-snapshot`, which loses all writes since the backup.
-    Warning QuorumLost,
+    Warning QuorumLost [Symptom, NoQuorum],
     /// etcd is down: no member answers the operator, and no Pod is Ready.
     ///
     /// Run `kubectl describe pod <member>` for each member.
-    Warning ClusterUnreachable,
+    Warning ClusterUnreachable [Symptom, NoQuorum],
     /// The operator cannot reach members whose Pods are Ready, so they probably still serve clients. The operator does not
     /// change those members.
     ///
     /// Check NetworkPolicies for port 2379, and the Pod network of the operator's node. With TLS, also check for an expired
     /// certificate.
-    Warning OperatorCutOff,
+    Warning OperatorCutOff [Symptom],
     /// The cluster did not form within progressDeadlineSeconds. The operator keeps retrying.
     ///
     /// Fix what the message names, and see `kubectl describe pod <member>` for the first member.
-    Warning BootstrapFailed,
+    Warning BootstrapFailed [Symptom, QuotesCause],
     /// A change did not finish within progressDeadlineSeconds. The operator keeps retrying.
     ///
     /// Fix what the message names, or revert the edit with `kubectl edit etcdcluster <cluster>`.
-    Warning DeadlineExceeded,
+    Warning DeadlineExceeded [QuotesCause],
     /// The spec asks for certificates from cert-manager, which is not installed. A cluster that already has certificates
     /// keeps running with them.
     ///
@@ -97,11 +140,11 @@ reasons! {
     ///
     /// Put root's password into a Secret, under the key password, and name that Secret in spec.auth. Or run `kubectl etcd run
     /// <cluster> --credentials-secret SECRET -- etcdctl auth disable`, which lets every client in.
-    Warning AuthRequiredNotConfigured,
+    Warning AuthRequiredNotConfigured [Stalls, LockedOut, CuredInEtcd],
     /// etcd rejects the operator's root password. The members keep running, and the operator does not change them.
     ///
     /// Put the [current root password](auth.md#when-the-operator-cannot-log-in) into the Secret that the message names.
-    Warning AuthCredentialsRejected,
+    Warning AuthCredentialsRejected [LockedOut],
     /// The Secret with the root password is missing, cannot be read, or has no valid password.
     ///
     /// Fix the Secret, or its name in spec.auth.rootCredentialsSecretRef. Reconciliation then resumes.
@@ -109,7 +152,7 @@ reasons! {
     /// Authentication is not on yet, so the client Service of this new cluster has no endpoints.
     ///
     /// If that lasts, see the condition Degraded and the operator's log.
-    Normal AuthPending,
+    Normal AuthPending [Planned],
     /// The operator's login to etcd times out, although a quorum of Pods is Ready. The members keep running, and the operator
     /// keeps retrying.
     ///
@@ -165,7 +208,7 @@ reasons! {
     /// The operator is applying a changed spec. The message shows the progress.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Normal SpecChanged,
+    Normal SpecChanged [QuotesCause],
     /// The new cluster [waits for the creation of others](fleets.md#rate-limits), and starts by itself.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
@@ -173,15 +216,15 @@ reasons! {
     /// The first member has not formed the cluster yet.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Normal WaitingForSeed,
+    Normal WaitingForSeed [QuotesCause, Planned],
     /// The progress deadline passed, and the Go operator was retrying.
     Reserved RetryAfterDeadline,
     /// The cluster matches its spec.
-    Normal Reconciled,
+    Normal Reconciled [Settled],
     /// At least one member does not serve.
     ///
     /// Run `kubectl describe pod <member>` and `kubectl logs <member>`.
-    Warning MembersUnhealthy,
+    Warning MembersUnhealthy [Symptom],
     /// The PDB allows the eviction of voters as long as a quorum remains.
     Normal BudgetLeavesQuorum,
     /// With one or two voters, no Pod can be evicted without losing quorum, so the PDB [blocks node
@@ -198,7 +241,7 @@ reasons! {
     /// Members cannot connect to each other, so losing the leader may cost the quorum. The PDB refuses evictions meanwhile.
     ///
     /// Check the network and NetworkPolicies between their Pods on port 2380, DNS, and the SANs of the peer certificate.
-    Warning PeerUnreachable,
+    Warning PeerUnreachable [Fault],
 
     // Invalid or risky specs.
 
@@ -206,7 +249,7 @@ reasons! {
     /// still recreates missing Pods.
     ///
     /// Correct the field that the message names, with `kubectl edit etcdcluster <cluster>`.
-    Warning InvalidSpec,
+    Warning InvalidSpec [Refusal, Stalls, Failure, Halt, ReplacesPods],
     /// A TLS Secret is missing, or etcd could not work with its content. A running cluster keeps its current certificates,
     /// and a new cluster waits.
     ///
@@ -238,7 +281,7 @@ reasons! {
     /// A certificate or CA has expired, so new connections fail.
     ///
     /// Renew the Secrets in spec.tls. The operator then [replaces the members' certificates](tls.md#after-an-expiry).
-    Warning CertificateExpired,
+    Warning CertificateExpired [Fault],
     /// The members' certificates no longer worked, so the operator has replaced them on all members at once. The operator
     /// restarts the members, even if that interrupts the quorum.
     ///
@@ -330,16 +373,16 @@ reasons! {
     /// The snapshot is being taken.
     Normal SnapshotRunning,
     /// An attempt to take the snapshot failed, and the operator retries. The message has the error.
-    Warning SnapshotRetried,
+    Warning SnapshotRetried [NeedsQuorum],
     /// Every attempt to take the snapshot failed. The message has the last error.
     ///
     /// Fix the cause, and create the EtcdSnapshot again.
-    Warning SnapshotFailed,
+    Warning SnapshotFailed [Failure, NeedsQuorum],
     /// The snapshot cannot be stored as requested, for example because its name is taken in the bucket. Nothing was
     /// overwritten.
     ///
     /// Fix what the message names, and create the EtcdSnapshot again.
-    Warning SnapshotRefused,
+    Warning SnapshotRefused [Failure],
     /// The operator takes a snapshot before the first member gets the new version.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
@@ -348,7 +391,7 @@ reasons! {
     /// not stored. Other changes continue.
     ///
     /// Fix the cause that the message names.
-    Warning UpgradeHeldBack,
+    Warning UpgradeHeldBack [Refusal],
     /// The snapshot in bootstrap.restore is being restored into the first member's volume.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
@@ -364,22 +407,22 @@ reasons! {
     ///
     /// Fix the cause that the message names. To use another snapshot, edit restoreInPlace. bootstrap.restore cannot be edited:
     /// delete a cluster that has never formed, and create it again.
-    Warning RestoreFailed,
+    Warning RestoreFailed [Fault],
     /// The cluster's data is being replaced with the snapshot in restoreInPlace. The message has the [current
     /// phase](restore.md#follow-or-cancel-it) and what the operator waits for.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`. To keep the old data, remove spec.restoreInPlace before the phase
     /// Growing.
-    Warning RestoringInPlace,
+    Warning RestoringInPlace [Fault, NoQuorum],
     /// The restore in place cannot continue. No data was changed.
     ///
     /// Fix the cause that the message names before the request expires, or remove restoreInPlace.
-    Warning RestoreHeldBack,
+    Warning RestoreHeldBack [Refusal],
     /// A restore could not go on, and [has expired](restore.md#a-blocked-request-expires). It never acts.
     ///
     /// Remove restoreInPlace or the EtcdPrefixRestore. If it comes from Git, remove it there, or the next sync asks again.
     /// Otherwise use `kubectl edit etcdcluster <cluster>`. If you still want the restore, fix the cause and ask again.
-    Warning RequestExpired,
+    Warning RequestExpired [Stalls],
     /// The operator refuses the request in restoreInPlace. The message says why.
     ///
     /// Change or remove the field.
@@ -398,7 +441,7 @@ reasons! {
     /// read its Pod.
     ///
     /// Start the operator with --operator-image.
-    Warning OperatorImageUnknown,
+    Warning OperatorImageUnknown [Failure],
 
     // Restores of one prefix.
 
@@ -429,7 +472,7 @@ reasons! {
     /// A member could not be defragmented, so the remaining members were skipped.
     ///
     /// See the message, and `kubectl logs <member>`. If an EtcdDefrag asked for the defragmentation, create it again.
-    Warning DefragFailed,
+    Warning DefragFailed [Failure],
     /// The EtcdDefragPolicy could not start on the clusters that the message names. They are retried at the next scheduled
     /// time. A defragmentation starts only while all members serve and no other change is in progress.
     Warning DefragMissed,
@@ -458,11 +501,11 @@ reasons! {
     ///
     /// Fix the cause that the message names. The next snapshot of the schedule ends the warning. Until then, save the data with
     /// `kubectl etcd backup now <cluster> --schedule <schedule>`.
-    Warning StaleBackup,
+    Warning StaleBackup [Failure, NeedsQuorum],
     /// A scheduled snapshot was skipped, because the previous one was still being taken.
     ///
     /// If that repeats, take snapshots less often or use faster storage.
-    Warning SnapshotSkipped,
+    Warning SnapshotSkipped [NeedsQuorum],
     /// A snapshot was deleted under the retention of its schedule. The message says what happened to its file.
     Normal SnapshotExpired,
     /// The file of an expired snapshot cannot be deleted, and the operator retries. The message has the error, for example
@@ -472,12 +515,12 @@ reasons! {
     Normal SnapshotVerified,
     /// The sample restore of a snapshot failed. The operator retries, and keeps the last snapshot that passed. The message
     /// has the error, and the [runbook](alerts.md#etcdbackupnotverified) says what to do.
-    Warning VerificationFailed,
+    Warning VerificationFailed [Failure],
     /// The continuous backup waits for its Pod or for its first snapshot.
     Normal RecorderStarting,
     /// The continuous backup lacks writes or changes of users, or its recorder does not report. The message has the cause,
     /// and the [runbook](alerts.md#etcdbackuplagging) says what to do.
-    Warning BackupLagging,
+    Warning BackupLagging [NeedsQuorum],
     /// Revisions were lost to the continuous backup, usually to a compaction while its recorder was down. The operator
     /// takes a snapshot, with which a new window begins.
     Warning BackupGap,
@@ -494,7 +537,7 @@ reasons! {
     /// phase](restore.md#recover-a-lost-quorum) and what the operator waits for.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Warning Recovering,
+    Warning Recovering [Fault, NoQuorum],
     /// The cluster continues with the data of one member, and scales up from there. Writes that only the lost members had
     /// are gone.
     Warning Recovered,
@@ -513,7 +556,7 @@ reasons! {
     /// them](restore.md#when-the-operator-does-not-adopt). It forms no new cluster beside them.
     ///
     /// Take the steps in the message. `kubectl etcd volumes <cluster>` lists the PVCs.
-    Warning FormerCluster,
+    Warning FormerCluster [Halt],
     /// EtcdMembers of this cluster have no owner, as after a restore of Kubernetes objects or after the Go operator's
     /// migration tool. The operator adopts them within seconds.
     ///
@@ -528,12 +571,12 @@ reasons! {
     /// A member answers with a cluster ID other than status.clusterID. The operator has stopped all changes.
     ///
     /// Before you do anything else, find out which cluster runs in that Pod.
-    Warning ForeignClusterID,
+    Warning ForeignClusterID [Stalls, Halt, CuredInEtcd],
     /// etcd lists a member that has no EtcdMember and that the operator did not add. The operator has stopped all changes.
     ///
     /// If the member is not needed, [remove it](troubleshooting.md#etcd-lists-a-member-without-an-etcdmember) with `kubectl
     /// etcd remove-member <ID> --pod <member>`. A removed member can never rejoin with its data.
-    Warning UnexplainedMember,
+    Warning UnexplainedMember [Stalls, Halt, ReplacesPods, CuredInEtcd],
     /// The EtcdMembers of all voters were deleted, but the EtcdCluster still exists. The operator keeps each member and its
     /// volume until a replacement is a voter.
     ///
@@ -545,17 +588,17 @@ reasons! {
     ///
     /// Put the PVCs back, and the operator adopts them. Or [restore a backup](restore.md#restore-in-place) with `kubectl etcd restore
     /// <cluster> --in-place --skip-snapshot`, which loses all writes since the backup.
-    Warning AllMembersLost,
+    Warning AllMembersLost [Fault, NoQuorum, Stalls],
     /// Reconciliation is paused, so no member is repaired and no edit is applied. The operator only renews certificates
     /// and compacts history.
     ///
     /// Run `kubectl etcd resume <cluster>`, which removes the annotation reconcile-paused.
-    Normal ReconcilePaused,
-    /// The CRDs are older than the operator, so the API server drops a part of the status. Rollbacks and the disk budget of
-    /// new clusters need it.
+    Normal ReconcilePaused [Settled],
+    /// The CRDs are older than the operator, so the API server drops a part of the status. The operator has stopped all
+    /// changes, but still recreates missing Pods.
     ///
-    /// [Apply the CRDs](upgrading.md) of the operator's release.
-    Warning CrdsOutdated,
+    /// [Apply the CRDs](upgrading.md) of the operator's release. Reconciliation resumes within a minute.
+    Warning CrdsOutdated [Halt, ReplacesPods],
 
     // A member's volume and Pod.
 
@@ -563,22 +606,22 @@ reasons! {
     ///
     /// With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one, take the steps of
     /// [QuorumLost](restore.md#recover-a-lost-quorum).
-    Warning VolumeMissing,
+    Warning VolumeMissing [Fault, Failure],
     /// The member's PVC is not the volume recorded for it, so its Pod does not start. The operator replaces the member if the
     /// others hold a quorum.
     ///
     /// Find out what replaced the PVC. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one,
     /// take the steps of [QuorumLost](restore.md#recover-a-lost-quorum).
-    Warning VolumeReplaced,
+    Warning VolumeReplaced [Fault, Failure],
     /// The member's PVC is being deleted, and its data lasts only as long as the Pod. The operator replaces the member while
     /// it still serves.
     ///
     /// Do not delete Pod `<member>`. Follow the replacement with `kubectl etcd wait <cluster>`.
-    Warning VolumeTerminating,
+    Warning VolumeTerminating [Fault],
     /// The changed spec is rolled out one member at a time. Each member restarts only while all others serve.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Normal RollingUpdate,
+    Normal RollingUpdate [QuotesCause],
     /// The rollout [waits for those of other clusters](fleets.md#one-change-for-many-clusters), and starts by itself.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
@@ -586,7 +629,7 @@ reasons! {
     /// A change waits for the [maintenance window](maintenance.md#maintenance-windows). The message says when that opens.
     ///
     /// To roll out now, remove updateStrategy.maintenanceWindow with `kubectl edit etcdcluster <cluster>`.
-    Normal OutsideMaintenanceWindow,
+    Normal OutsideMaintenanceWindow [Settled],
     /// updateStrategy.maintenanceWindow never opens, so only urgent changes roll out.
     ///
     /// Correct the field that the message names.
@@ -601,11 +644,11 @@ reasons! {
     /// TLS is being turned on or off. Members restart one at a time, in up to three rollouts.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Normal TlsChanging,
+    Normal TlsChanging [QuotesCause],
     /// The client port accepts both plaintext and TLS connections.
     ///
     /// [Move your clients](tls.md#moving-clients), then set the annotation clients-use as the message says.
-    Normal AwaitingClients,
+    Normal AwaitingClients [Settled],
     /// A rolling restart was requested with `kubectl etcd restart` or the annotation restarted-at. Each member restarts
     /// once, while all others serve.
     Normal RestartRequested,
@@ -625,27 +668,27 @@ reasons! {
     /// The data would not fit into the volumes that the spec asks for, so no member is replaced. The message has the numbers.
     ///
     /// Raise storage.size, revert the change of storage, or make the database smaller.
-    Warning StorageChangeRefused,
+    Warning StorageChangeRefused [Refusal, Stalls],
     /// The data would not fit into the quota that the spec asks for, so members keep their quota. The message has the
     /// numbers.
     ///
     /// Raise options.quotaBackendBytes, or make the database smaller.
-    Warning QuotaChangeRefused,
+    Warning QuotaChangeRefused [Refusal, Stalls],
     /// An edit failed on a member, and was [rolled back](maintenance.md#a-change-that-fails). The rollout pauses. The
     /// message says whether the operator tries again.
     ///
     /// Correct or revert the edit with `kubectl edit etcdcluster <cluster>`. If the cause was outside the spec and is gone,
     /// retry with `kubectl etcd restart <cluster>`.
-    Warning RolledBack,
+    Warning RolledBack [Refusal, Stalls],
     /// etcd exited because its volume is full, and has not served since.
     ///
     /// Raise storage.size.
-    Warning VolumeFull,
+    Warning VolumeFull [Fault],
     /// etcd cannot go from the running version to the one in the spec. The cluster continues unchanged.
     ///
     /// Set the version that the message names with `kubectl edit etcdcluster <cluster>`, or confirm a
     /// [downgrade](maintenance.md#downgrading) as the message says.
-    Warning VersionStepRefused,
+    Warning VersionStepRefused [Refusal, Stalls],
     /// The operator could not enable or cancel etcd's [downgrade](maintenance.md#downgrading), and retries. The Event has
     /// etcd's error.
     Warning DowngradeCallFailed,
@@ -654,24 +697,24 @@ reasons! {
     ///
     /// Without a quorum, save a snapshot from a member that still runs, and [restore](restore.md#restore-into-a-new-cluster) that snapshot or a
     /// backup into a new cluster. Deleting the other Pods destroys the last copies of the data.
-    Warning MemoryLost,
+    Warning MemoryLost [Fault, Failure],
     /// The member's data directory is empty, but it had data before. The member never votes again, and the operator replaces
     /// it if the others hold a quorum.
     ///
     /// Find out what emptied PVC `data-<member>`. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`.
     /// Without one, take the steps of [QuorumLost](restore.md#recover-a-lost-quorum).
-    Warning DataDirectoryEmpty,
+    Warning DataDirectoryEmpty [Fault],
     /// etcd cannot read the member's data. The operator replaces the member if the others hold a quorum.
     ///
     /// Check the disk of PVC `data-<member>`. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without
     /// one, keep that PVC, and take the steps of [QuorumLost](restore.md#recover-a-lost-quorum).
-    Warning DataDamaged,
+    Warning DataDamaged [Fault],
     /// The member's Node was deleted with its volume five minutes ago, or has been gone for longer than
     /// --replace-lost-node-after. The operator replaces the member if the others hold a quorum.
     ///
     /// If the [node is gone for good](troubleshooting.md#a-node-is-gone-for-good), run `kubectl delete node <node>` so that
     /// the Pod can be deleted.
-    Warning NodeLost,
+    Warning NodeLost [Fault],
     /// The member's node is cordoned, tainted or deleted, so the member [moves to another node](maintenance.md#replacing-nodes)
     /// after evacuation.afterSeconds.
     Normal NodeUnschedulable,
@@ -690,43 +733,43 @@ reasons! {
     /// own.
     ///
     /// Follow the message's [steps](troubleshooting.md#members-hold-different-data), which replace the member that differs.
-    Warning CorruptAlarm,
+    Warning CorruptAlarm [Fault],
     /// A database is at its quota, so etcd has raised the NOSPACE alarm and accepts no writes.
     ///
     /// Raise options.quotaBackendBytes with `kubectl edit etcdcluster <cluster>`, and storage.size if it lacks room for twice
     /// that. Or delete keys and run
     /// `kubectl etcd compact <cluster>`, which destroys the history of all keys. The operator then [defragments and disarms
-    /// the alarm](space.md#a-database-is-full). If no operator runs, do that with `kubectl etcd defrag <cluster>`
-    /// and `kubectl etcd alarm disarm <cluster>`.
-    Warning NoSpaceAlarm,
+    /// the alarm](space.md#a-database-is-full). If no operator runs, do that with `kubectl etcd defrag --pod MEMBER` for
+    /// each member, and `kubectl etcd alarm disarm <cluster>`.
+    Warning NoSpaceAlarm [Fault],
     /// No node fits the member's Pod. The message is from the scheduler.
     ///
     /// Add a node that fits, or change the resources, nodeSelector, affinity or tolerations with `kubectl edit etcdcluster
     /// <cluster>`. If an anti-affinity needs more nodes than there are, relax it.
-    Warning PodUnschedulable,
+    Warning PodUnschedulable [Fault],
     /// The image cannot be pulled.
     ///
     /// Correct spec.version, the image repository or imagePullSecrets with `kubectl edit etcdcluster <cluster>`.
-    Warning ImagePullFailed,
+    Warning ImagePullFailed [Fault],
     /// etcd keeps crashing. The message has its last error.
     ///
     /// Correct what the message names. For the full log, run `kubectl logs <member> --previous`. Keep the member's volume
     /// while there is no quorum.
-    Warning PodCrashLooping,
+    Warning PodCrashLooping [Fault],
     /// etcd was OOM-killed.
     ///
     /// Raise resources.limits.memory with `kubectl edit etcdcluster <cluster>`.
-    Warning PodOutOfMemory,
+    Warning PodOutOfMemory [Fault],
     /// The kubelet cannot create the container, usually because a Secret or a volume is missing. Or an injected container
     /// fails, such as a mesh's sidecar.
     ///
     /// Correct what the message names. `kubectl describe pod <member>` has more.
-    Warning PodCannotStart,
+    Warning PodCannotStart [Fault],
     /// The Pod has terminated, for example because it was evicted. The operator creates a new Pod, with a growing delay if
     /// that repeats.
     ///
     /// Find the cause with `kubectl etcd events <cluster>`.
-    Warning PodEnded,
+    Warning PodEnded [Fault],
     /// The Pod is being deleted. If that lasts, its [node may be gone](troubleshooting.md#a-node-is-gone-for-good).
     Normal PodTerminating,
     /// The API server refused a write of the operator. The message has its error. The usual causes are an admission policy or
@@ -750,7 +793,7 @@ reasons! {
     /// A learner or the first member has made no progress for a minute, although etcd runs. The message has the likely cause.
     ///
     /// Check what the message names, and `kubectl logs <member>`.
-    Warning MemberStuck,
+    Warning MemberStuck [Fault],
     /// The replacement becomes a voter before the old member is removed.
     Normal ReplacementFirst,
     /// The learner is copying data from the leader. A large database takes minutes.
@@ -779,7 +822,7 @@ reasons! {
     /// The operator has not checked this yet.
     ///
     /// Run `kubectl etcd status <cluster>` again in a minute.
-    Normal NotKnownYet,
+    Normal NotKnownYet [Symptom],
     /// The operator is creating or updating an object.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
@@ -787,7 +830,7 @@ reasons! {
     /// A member is joining and is not a voter yet.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Normal MemberJoining,
+    Normal MemberJoining [QuotesCause],
     /// The member's volume and Pod are prepared while others join before it. Its Pod waits in an init container, and starts
     /// by itself.
     Normal WaitingToJoin,
@@ -809,20 +852,20 @@ reasons! {
     /// The member is being removed from the cluster.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Normal MemberLeaving,
+    Normal MemberLeaving [QuotesCause],
     /// etcd no longer lists this member, so the member can never rejoin. The operator replaces it.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
-    Warning RemovedFromEtcd,
+    Warning RemovedFromEtcd [Failure],
     /// etcd does not list this member yet. Members join one at a time.
     Normal NotListed,
     /// etcd lists another member ID at this peer URL than the recorded one. The operator has stopped all changes to the
     /// cluster.
     ///
     /// Compare the IDs with `kubectl etcd members <cluster>`, and take the step that the message names.
-    Warning MemberIdMismatch,
+    Warning MemberIdMismatch [Stalls, Halt, CuredInEtcd],
     /// The member is paused, because replicas is 0. Raise replicas to resume.
-    Normal Dormant,
+    Normal Dormant [Planned],
     /// The member runs the version in the spec.
     Normal VersionMatches,
     /// The member does not run the version in the spec. The next rollout updates it.
@@ -932,7 +975,7 @@ reasons! {
     /// A member of a former EtcdCluster with this name was adopted.
     Normal MemberAdopted,
     /// A paused member is being resumed.
-    Normal MemberWoken,
+    Normal MemberWoken [Planned],
     /// The adopted members have no quorum yet.
     ///
     /// If that lasts, take the steps in the message.
@@ -1033,6 +1076,14 @@ mod tests {
     fn every_warning_tells_a_person_more_than_its_name() {
         for &reason in Reason::ALL.iter().filter(|r| r.is_warning()) {
             assert!(reason.help().matches(['.', ';', ',']).count() >= 2, "{reason}: {}", reason.help());
+        }
+    }
+
+    #[test]
+    fn only_a_halt_says_whether_pods_are_replaced_and_no_fault_is_a_symptom() {
+        for &reason in Reason::ALL {
+            assert!(!reason.is(Class::ReplacesPods) || reason.is(Class::Halt), "{reason}");
+            assert!(!(reason.is(Class::Fault) && reason.is(Class::Symptom)), "{reason}");
         }
     }
 

@@ -132,7 +132,7 @@ pub struct LastGood {
     pub replicas: usize,
     /// The links that are broken whatever the settings.
     pub broken_links: Vec<BrokenLink>,
-    /// None if no member has failed with the newer settings, or if an earlier release recorded the rollback.
+    /// None if no member has failed with the newer settings.
     pub retry: Option<Retry>,
     /// Why failed members go back to these settings. None while the rollout goes forward.
     pub rollback: Option<Rollback>,
@@ -152,8 +152,8 @@ impl LastGood {
 pub struct Rollback {
     /// The last `metadata.generation` with the revision that failed.
     pub generation: u64,
-    /// The digest of that revision. None if an earlier release recorded the pause.
-    pub revision: Option<String>,
+    /// The digest of that revision.
+    pub revision: String,
     /// Whether new Pods get the target's labels and annotations.
     pub keeps_metadata: bool,
     /// The annotation `restarted-at` at that time.
@@ -178,9 +178,9 @@ pub struct Retry {
     pub attempts: u32,
     /// The end of the last backoff, in whole seconds.
     pub after: Time,
-    /// Whether etcd has crashed with that spec. None in the record of an earlier release.
-    pub crashed: Option<bool>,
-    /// None in the record of an earlier release, and in an attempt that a user has requested.
+    /// Whether etcd has crashed with that spec.
+    pub crashed: bool,
+    /// None in an attempt that a user has requested.
     pub awaits: Option<Awaits>,
     /// How long a trial Pod has waited for its node, in whole seconds. None until it has one, and once the spec has failed anyway.
     pub node_wait: Option<Duration>,
@@ -200,9 +200,9 @@ pub enum Awaits {
 }
 
 impl Retry {
-    /// What the retry waits for. With the record of an earlier release, it comes no sooner than that release would have made it.
+    /// What the retry waits for. A requested attempt may be retried after a trial Pod, unless etcd has crashed.
     pub(crate) fn awaits(self, now: Time) -> Awaits {
-        let is_due = self.crashed == Some(false) && self.after <= now;
+        let is_due = !self.crashed && self.after <= now;
         self.awaits.unwrap_or(if is_due { Awaits::TrialPod } else { Awaits::Request })
     }
 
@@ -319,7 +319,7 @@ pub struct InPlace {
     pub stage: RestoreStage,
     /// When that stage began, by the operator's clock.
     pub since: Time,
-    /// When the request was first seen. None once it is withdrawn, and in the record of an earlier release.
+    /// When the request was first seen. None once it is withdrawn.
     pub requested: Option<Time>,
     /// See [`crate::view::MemberView::restored`].
     pub restored: Option<String>,

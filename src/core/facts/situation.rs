@@ -470,9 +470,8 @@ impl ClusterSituation {
 
     /// Whether the spec still has the revision that this pause is for.
     pub(crate) fn is_of_spec(&self, pause: &Rollback) -> bool {
-        let has =
-            |revision: &String| [false, true].iter().any(|alone| *revision == self.cluster.revision(*alone));
-        pause.generation == self.cluster.generation || pause.revision.as_ref().is_some_and(has)
+        pause.generation == self.cluster.generation
+            || [false, true].into_iter().any(|with_metadata| pause.revision == self.cluster.revision(with_metadata))
     }
 
     /// The number of voters in the recorded target.

@@ -6,6 +6,7 @@ use crate::{
     accounts::UsersView,
     certificates::{CertificateKind, Port, TlsView},
     clients::ClientView,
+    exit::Exit,
     ids::{ClusterId, MemberName, PeerUrl, Uid},
     jwt::JwtView,
     login::RootView,
@@ -45,7 +46,7 @@ impl<T> Presence<T> {
 }
 
 /// The EtcdCluster, as far as decisions need it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterView {
     /// Its name.
     pub name: String,
@@ -126,6 +127,10 @@ pub struct ClusterView {
     pub client_service_keeps_selector: bool,
     /// Risky settings in the spec. They are reported and stop nothing.
     pub warnings: Vec<SpecWarning>,
+    /// Whether the API server has yet to answer if it enforces `deletionProtection`, so that a warning may be missing.
+    pub is_protection_unknown: bool,
+    /// A field of a status that the API server drops, because the CRDs are older than the operator.
+    pub dropped_field: Option<String>,
     /// Seconds after which Progressing stops claiming progress.
     pub progress_deadline_seconds: u64,
     /// An object that would still be deleted with the cluster, although it is to be retained.
@@ -516,7 +521,7 @@ impl JoinInstruction {
 }
 
 /// Why a Pod does not run, classified by what a user can do about it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum PodFailure {
     /// No node fits.
     Unschedulable(Unschedulable),
@@ -531,8 +536,8 @@ pub enum PodFailure {
     Misconfigured(String),
     /// The container was OOM-killed.
     OutOfMemory,
-    /// etcd keeps crashing. Holds its termination message.
-    CrashLooping(String),
+    /// etcd keeps crashing. Holds its last exit.
+    CrashLooping(Exit),
     /// The snapshot could not be restored. Holds the agent's message.
     Restore(String),
     /// The same, and no further attempt can succeed: the backup is damaged, or lacks the target.
@@ -579,7 +584,7 @@ impl PodFailure {
             | PodFailure::ImageNotFound(message)
             | PodFailure::CannotStart(message)
             | PodFailure::Misconfigured(message)
-            | PodFailure::CrashLooping(message)
+            | PodFailure::CrashLooping(Exit { message, .. })
             | PodFailure::Restore(message)
             | PodFailure::Unrestorable(message) => message,
             PodFailure::OutOfMemory => {
@@ -655,11 +660,7 @@ impl Owned {
             Owned::Service(ServiceKind::Headless) => format!("Service {name}"),
             Owned::Service(ServiceKind::Client) => format!("Service {name}-client"),
             Owned::Pdb => format!("PodDisruptionBudget {name}"),
-            Owned::Certificate(CertificateKind::Server) => format!("Certificate {name}-server"),
-            Owned::Certificate(CertificateKind::OperatorClient) => {
-                format!("Certificate {name}-operator-client")
-            }
-            Owned::Certificate(CertificateKind::Peer) => format!("Certificate {name}-peer"),
+            Owned::Certificate(kind) => format!("Certificate {}", kind.name(name)),
             Owned::Pod => format!("Pod {name}"),
             Owned::Pvc => format!("PVC data-{name}"),
             Owned::Secrets => format!("the Secrets of {name}"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     condition::{ConditionStatus, ReasonMessage},
-    reason::Reason,
+    reason::{Class, Reason},
     situation::ClusterSituation,
     status::{PROVISIONAL_FOR, Report, is_provisional},
     time::Time,
@@ -17,17 +17,6 @@ use crate::{
 /// How long a status write waits for a pending voter label, so that one write reports both changes. The label takes about 50
 /// ms. After this time the status is written without the label.
 const LABEL_WAIT: Duration = Duration::from_millis(500);
-
-/// Reasons why a part of the spec is not applied.
-const REFUSALS: [Reason; 7] = [
-    Reason::RolledBack,
-    Reason::QuotaChangeRefused,
-    Reason::StorageChangeRefused,
-    Reason::RestoreHeldBack,
-    Reason::VersionStepRefused,
-    Reason::UpgradeHeldBack,
-    Reason::InvalidSpec,
-];
 
 /// Delays a status that the next one would replace at once.
 #[derive(Debug, Clone, Default)]
@@ -94,7 +83,7 @@ impl StatusEvents {
     pub fn new_warnings(&mut self, report: &Report) -> Vec<ReasonMessage> {
         // Before the cluster has formed, the Available condition reports the same reason.
         let refused = Some(&report.progressing)
-            .filter(|c| REFUSALS.contains(&c.reason) && report.available.reason != c.reason);
+            .filter(|c| c.reason.is(Class::Refusal) && report.available.reason != c.reason);
         let users =
             report.users.as_ref().filter(|c| c.status == ConditionStatus::False && c.reason.is_warning());
         let all = report.spec_warnings.iter().chain(refused).chain(users);

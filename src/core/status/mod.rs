@@ -52,8 +52,8 @@ pub use metrics::{ClusterGauges, Health, Move, Role};
 pub use provisional::{PROVISIONAL_FOR, is_provisional};
 pub use rollout::{running_versions, updated_members};
 pub use stuck::stuck_in;
-pub(crate) use stuck::{UNBOUND, awaits_start, not_started, unbound_pvc};
-pub(crate) use trouble::{ISOLATED, REACHES_NO_PEER, alarm, isolated, pod_cause, trouble_of};
+pub(crate) use stuck::{awaits_start, not_started, unbound_pvc};
+pub(crate) use trouble::{alarm, isolated, pod_cause, trouble_of};
 
 /// The computed status of an EtcdCluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +74,8 @@ pub struct Report {
     pub accepted: bool,
     /// A reason in the conditions that may pass by itself at other times, but does not now.
     pub lasting: Option<Reason>,
+    /// The cause of which the reasons of the conditions name only the symptom, as an unbound PVC is that of PodUnschedulable.
+    pub cause: Option<Reason>,
     /// Whether the client Service selects a Ready Pod. The kubelet may call a Pod Ready seconds after its member serves.
     pub has_endpoint: bool,
     /// When the members' certificates expire.
@@ -150,6 +152,7 @@ fn report_as_recorded(s: &ClusterSituation) -> (Report, ClusterGauges) {
     let case = StatusInput { s, record: &record, halt, next, held };
     let available = case.condition(available::FACTS);
     let no_quorum = matches!(available.reason, Reason::QuorumLost | Reason::ClusterUnreachable);
+    let degraded = degraded::condition(&case);
     let metrics = metrics::metrics(&case, accepted);
     let report = Report {
         ready_members: ready(s),
@@ -159,6 +162,7 @@ fn report_as_recorded(s: &ClusterSituation) -> (Report, ClusterGauges) {
         versions: running_versions(s),
         accepted,
         lasting: from_snapshot::lasting_failure(s),
+        cause: trouble::cause(s, degraded.reason),
         has_endpoint: owned_objects::has_endpoint(s),
         certificates: Port::ALL
             .iter()
@@ -169,7 +173,7 @@ fn report_as_recorded(s: &ClusterSituation) -> (Report, ClusterGauges) {
         clients: clients::condition(s),
         available,
         progressing: case.condition(progressing::FACTS),
-        degraded: degraded::condition(&case),
+        degraded,
         spec_warnings: spec_warnings(s, &record),
         backups: s.cluster.failing_backups.clone().map(|message| Condition {
             status: ConditionStatus::True,

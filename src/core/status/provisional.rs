@@ -13,7 +13,7 @@ use crate::{
 /// How long after a supervisor's start a provisional report is not written. Silent members are reported after the same time.
 pub const PROVISIONAL_FOR: Duration = SILENCE;
 
-/// Whether a probe, a Secret or the login is outstanding, and the report has neither a problem nor anything to record.
+/// Whether a probe, a Secret, the login or an admission policy is outstanding, and the report has neither a problem nor anything to record.
 /// Writing it would replace the previous process's status with less, and the next write would undo that.
 pub fn is_provisional(s: &ClusterSituation, report: &Report) -> bool {
     let tls = &s.cluster.tls;
@@ -23,7 +23,7 @@ pub fn is_provisional(s: &ClusterSituation, report: &Report) -> bool {
         root.wanted == SpecPassword::Unknown || matches!(s.login, Login::Unknown | Login::Unanswered)
     });
     let outstanding =
-        report.ready_members.is_none() || logs_in || sources.any(|source| matches!(source, Source::Unknown));
+        report.ready_members.is_none() || logs_in || s.cluster.is_protection_unknown || sources.any(|source| matches!(source, Source::Unknown));
     let problem =
         report.available.status == ConditionStatus::False || report.degraded.status == ConditionStatus::True;
     outstanding && !problem && report.record == s.cluster.recorded

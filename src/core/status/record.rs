@@ -77,9 +77,8 @@ pub(super) fn record(
         if record.target.as_ref().zip(target.as_ref()).is_some_and(|(old, new)| is_edit(s, old, new)) {
             record.drift = Some(Drift::Rolled);
         }
-        // CRDs that are older than this operator prune the TLS settings on each write. That is not a new target.
-        let same = |old: &Target| target.as_ref().is_some_and(|new| is_tls_pruned(old, new));
-        if !record.target.as_ref().is_some_and(same) {
+        // The certificates come after the first target, and a TLS transition has a deadline for each of its rollouts.
+        if record.target != target.clone().map(without_tls) {
             record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
         }
         record.target = target;
@@ -124,11 +123,9 @@ pub(super) fn record(
     record
 }
 
-/// Whether the targets are equal except for the TLS settings, which the old one lacks.
-fn is_tls_pruned(old: &Target, new: &Target) -> bool {
-    let mut without = new.clone();
-    without.blueprint.tls = MemberTls::default();
-    without == *old
+fn without_tls(mut target: Target) -> Target {
+    target.blueprint.tls = MemberTls::default();
+    target
 }
 
 /// Whether the change is an edit, which rolls even the members whose drift was accepted at takeover. The first copy of the

@@ -52,7 +52,7 @@ pub fn stuck_in(s: &ClusterSituation) -> Option<Duration> {
 pub(super) fn stuck(s: &ClusterSituation) -> Option<ReasonMessage> {
     let (m, pod, waited) = waiting(s).find(|(_, _, waited)| *waited >= STUCK_AFTER)?;
     let formed = s.is_formed();
-    let (reason, cause) = if !pod.started && m.probe.status().is_none() {
+    let (reason, cause) = if has_not_started(m, pod) {
         (Reason::InProgress, unbound(m).unwrap_or_else(|| NOT_STARTED.to_owned()))
     } else if formed {
         of_learner(s, m, waited)
@@ -65,10 +65,17 @@ pub(super) fn stuck(s: &ClusterSituation) -> Option<ReasonMessage> {
     Some((reason, format!("{role} {name} has made no progress for over a minute: {cause}{exit}")))
 }
 
-const NOT_STARTED: &str = "etcd has not started in its Pod. See the Pod's events: a volume may not be attached, or the image not pulled yet";
+fn has_not_started(m: &MemberFacts, pod: &PodView) -> bool {
+    !pod.started && m.probe.status().is_none()
+}
 
-/// In the message about a PVC without a volume.
-pub(crate) const UNBOUND: &str = "has no volume yet";
+/// Whether the member that is [`stuck`] waits for its PVC to be bound.
+pub(super) fn is_stuck_on_volume(s: &ClusterSituation) -> bool {
+    let stuck = waiting(s).find(|(_, _, waited)| *waited >= STUCK_AFTER);
+    stuck.is_some_and(|(m, pod, _)| has_not_started(m, pod) && unbound_pvc(m).is_some())
+}
+
+const NOT_STARTED: &str = "etcd has not started in its Pod. See the Pod's events: a volume may not be attached, or the image not pulled yet";
 
 /// The member's PVC, if it is not bound.
 pub(crate) fn unbound_pvc(m: &MemberFacts) -> Option<&PvcView> {
@@ -80,10 +87,10 @@ pub(super) fn unbound(m: &MemberFacts) -> Option<String> {
     let (pvc, name) = (unbound_pvc(m)?, &m.member.name);
     Some(match pvc.class.as_deref().filter(|class| !class.is_empty()) {
         Some(class) => format!(
-            "PVC data-{name} {UNBOUND}. If that lasts, StorageClass {class} does not exist or its provisioner fails"
+            "PVC data-{name} has no volume yet. If that lasts, StorageClass {class} does not exist or its provisioner fails"
         ),
         None => format!(
-            "PVC data-{name} {UNBOUND}, and no StorageClass. Set storage.storageClassName, or make one the default"
+            "PVC data-{name} has no volume yet, and no StorageClass. Set storage.storageClassName, or make one the default"
         ),
     })
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{
     ReasonMessage,
-    stuck::{unbound, volume_full},
+    stuck::{is_stuck_on_volume, unbound, volume_full},
 };
 use crate::{
     etcd::Alarm,
@@ -84,16 +84,13 @@ pub(crate) fn trouble_of(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason
     }
 }
 
-/// In the message about a new member that cannot join.
-pub(crate) const REACHES_NO_PEER: &str = "has no data yet, and reaches no other member";
-
-/// In the message about a voter that is cut off from the others.
-pub(crate) const ISOLATED: &str = "runs but has no leader, so it cannot reach the other members";
-
 /// The message if the member has no leader although others serve.
 pub(crate) fn isolated(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     let is_alone = s.serving() > 0 && m.probe.status().is_some_and(|status| status.leader.is_none());
-    is_alone.then(|| format!("member {} {ISOLATED}. Its data is safe", m.member.name))
+    let name = &m.member.name;
+    is_alone.then(|| {
+        format!("member {name} runs but has no leader, so it cannot reach the other members. Its data is safe")
+    })
 }
 
 /// The cause behind the failure of the member's Pod, if the member's other facts show it.
@@ -101,11 +98,24 @@ pub(crate) fn pod_cause(m: &MemberFacts) -> Option<ReasonMessage> {
     let name = &m.member.name;
     match m.pod.present()?.trouble.as_ref()? {
         PodFailure::Unschedulable(why) if why.pvc_unbound => Some((Reason::VolumeNotBound, unbound(m)?)),
-        PodFailure::CrashLooping(said) if reaches_no_peer(said) && !m.member.had_data() => {
-            Some((Reason::CannotJoin, format!("member {name} {REACHES_NO_PEER}")))
+        PodFailure::CrashLooping(exit) if reaches_no_peer(&exit.message) && !m.member.had_data() => {
+            Some((Reason::CannotJoin, format!("member {name} has no data yet, and reaches no other member")))
         }
         _ => None,
     }
+}
+
+/// See [`super::Report::cause`]. `degraded` is the reason of the condition Degraded.
+pub(super) fn cause(s: &ClusterSituation, degraded: Reason) -> Option<Reason> {
+    let mut failing = s.staying().filter(|m| m.trouble().is_some());
+    if let Some((m, (reason, _))) = failing.find_map(|m| Some((m, trouble_of(s, m)?))) {
+        let is_of_pod = m.trouble().is_some_and(|failure| failure.reason() == reason);
+        return pod_cause(m).filter(|_| is_of_pod).map(|(cause, _)| cause);
+    }
+    if degraded == Reason::MembersUnhealthy && s.voters().any(|m| isolated(s, m).is_some()) {
+        return Some(Reason::PeerUnreachable);
+    }
+    (is_stuck_on_volume(s) && trouble(s).is_none()).then_some(Reason::VolumeNotBound)
 }
 
 fn pod_message(m: &MemberFacts, trouble: &PodFailure) -> String {

@@ -6,7 +6,6 @@
 //! | `SIM_SCHEDULES=n` | Runs n general schedules (default 500), and a share of n in each family. Coverage needs 10000. |
 //! | `SIM_FROM=n` | Starts at the n-th seed of each family. |
 //! | `SIM_MUTANT=name` | Plants only that fault. |
-//! | `SIM_SEARCH=n` | Searches n schedules if the seed of a regression test misses its situation. |
 
 #![allow(
     clippy::panic,

@@ -22,6 +22,7 @@ pub(crate) enum Halt<'a> {
     ListedAsAnother { name: &'a MemberName, listed: MemberId, recorded: MemberId },
     AnswersAsAnother { name: &'a MemberName, answered: MemberId, recorded: MemberId },
     Unexplained(&'a ListedMember),
+    CrdsOutdated { field: &'a str },
 }
 
 impl Halt<'_> {
@@ -36,6 +37,7 @@ impl Halt<'_> {
             }
             Self::ListedAsAnother { .. } | Self::AnswersAsAnother { .. } => Reason::MemberIdMismatch,
             Self::Unexplained(_) => Reason::UnexplainedMember,
+            Self::CrdsOutdated { .. } => Reason::CrdsOutdated,
         }
     }
 
@@ -69,6 +71,9 @@ impl Halt<'_> {
                 "member {name} reports member ID {answered}, but {recorded} is recorded. All changes have stopped. Find out whose data the Pod runs on"
             ),
             Self::Unexplained(listed) => unexplained_message(s, listed),
+            Self::CrdsOutdated { field } => format!(
+                "the API server drops {field}, because the CRDs are older than the operator. All changes have stopped, but missing Pods are recreated. Apply the CRDs of the operator's release, which are in deploy/crds. Reconciliation then resumes within a minute"
+            ),
         };
         (reason, message)
     }
@@ -83,6 +88,7 @@ const CHECKS: &[fn(&ClusterSituation) -> Option<Halt<'_>>] = &[
     foreign_cluster,
     foreign_member,
     unexplained_member,
+    crds_outdated,
 ];
 
 /// The reason and message of the first halt. None if changes are not halted.
@@ -123,6 +129,11 @@ fn paused_message(s: &ClusterSituation) -> String {
 
 fn spec_refused(s: &ClusterSituation) -> Option<Halt<'_>> {
     (!s.cluster.refused.is_empty()).then_some(Halt::SpecRefused)
+}
+
+/// Later decisions rely on what a status records, so none is safe while a part of the status is lost.
+fn crds_outdated(s: &ClusterSituation) -> Option<Halt<'_>> {
+    s.cluster.dropped_field.as_deref().map(|field| Halt::CrdsOutdated { field })
 }
 
 fn two_seeds(s: &ClusterSituation) -> Option<Halt<'_>> {

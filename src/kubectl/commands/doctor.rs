@@ -65,5 +65,5 @@ pub(super) async fn save(
 }
 
 pub(super) fn to_json(cluster: &str, findings: &[Finding], environment: &Environment) -> Value {
-    json!({ "cluster": cluster, "findings": findings, "notChecked": environment.unreadable })
+    json!({ "cluster": cluster, "findings": findings, "notChecked": environment.not_checked() })
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, RestoreInPlacePhase, conditions, labels};
-use etcd_operator_core::{memory::observe_once, status::updated_members};
+use etcd_operator_core::{memory::observe_once, reason::Class, status::updated_members};
 use etcd_operator_kubernetes::convert::{diagnosis::observed_cluster, time::from_timestamp};
 use k8s_openapi::{api::core::v1::Pod, jiff::Timestamp};
 use kube::{ResourceExt as _, runtime::watcher};
@@ -17,14 +17,6 @@ use crate::{
 
 /// A requested restart ends a rollback without a new generation, so the status may lag for a moment.
 const STALLED: Duration = Duration::from_secs(3);
-
-/// A user cures these in etcd, where no watch sees it. The status follows with the operator's next probe.
-const CURED_IN_ETCD: [Reason; 4] = [
-    Reason::AuthRequiredNotConfigured,
-    Reason::ForeignClusterID,
-    Reason::MemberIdMismatch,
-    Reason::UnexplainedMember,
-];
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -133,7 +125,7 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
     if let Some(failed) = find(conditions::STALLED, "True").filter(|c| c.reason == own.as_str()) {
         return Some(Step::Blocked(format!("{}: {}", failed.reason, failed.message), Duration::ZERO));
     }
-    let may_be_cured = |reason: &str| CURED_IN_ETCD.iter().any(|it| it.as_str() == reason);
+    let may_be_cured = |reason: &str| reason.parse().is_ok_and(|reason: Reason| reason.is(Class::CuredInEtcd));
     let stalled =
         problem(conditions::STALLED).map(|c| (c, if may_be_cured(&c.reason) { PATIENCE } else { STALLED }));
     let held = find(conditions::PROGRESSING, "False").filter(|c| c.reason != Reason::Reconciled.as_str());

@@ -43,12 +43,17 @@ pub struct Environment {
     /// Whether an operator is running.
     pub operator: OperatorState,
     /// What could not be read, and why.
-    pub unreadable: Vec<String>,
+    pub unreadable: Vec<(String, String)>,
 }
 
 impl Environment {
     pub(crate) fn time(&self) -> Time {
         from_seconds(self.now)
+    }
+
+    /// One message for each thing that could not be read.
+    pub(crate) fn not_checked(&self) -> Vec<String> {
+        self.unreadable.iter().map(|(what, why)| format!("{what}. {why}")).collect()
     }
 
     /// The certificate that expires first.
@@ -94,7 +99,7 @@ async fn read(kubernetes: &Kubernetes, observed: &Observation) -> Environment {
         OperatorState::read(kubernetes),
     );
     let mut unreadable = Vec::new();
-    let mut note = |what: &str, failure: Failure| unreadable.push(format!("{what}. {failure}"));
+    let mut note = |what: &str, failure: Failure| unreadable.push((what.to_owned(), failure.to_string()));
     unread.into_iter().for_each(|failure| note("some certificates", failure));
     // This needs the same RBAC permission as the members' PVCs, whose error is reported.
     let retained = retained.into_iter().flatten().filter(|volume| volume.state != State::Terminating);

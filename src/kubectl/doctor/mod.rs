@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use etcd_operator_api::Reason;
 pub use etcd_operator_core::diagnosis::Severity;
 use etcd_operator_core::{diagnosis, situation::ClusterSituation, time::Time};
-use etcd_operator_kubernetes::convert::{diagnosis::reported, time::from_api};
+use etcd_operator_kubernetes::convert::{diagnosis::{reported, schedule}, time::from_api};
 use kube::ResourceExt as _;
 use serde::{Serialize, Serializer};
 
@@ -71,19 +71,11 @@ pub fn findings(observed: &Observation, environment: &Environment) -> Vec<Findin
     let all = Vec::from_iter(found.into_iter().map(present));
     let once = |finding: &Finding| Finding { why: without_advice(&finding.why, &all), ..finding.clone() };
     let mut all = Vec::from_iter(all.iter().map(once));
-    let offer = all.iter_mut().rfind(|it| offers_restore(&it.advice) || offers_restore(&it.why));
+    let offer = all.iter_mut().rfind(|it| diagnosis::offers_restore(&s, it.reason));
     if let Some((offer, backups)) = offer.zip(environment.backups.as_ref()) {
         let _ = write!(offer.advice, ". {}", describe_newest_backup(backups, environment.time()));
     }
     all
-}
-
-/// Whether the text offers a recovery or a restore, for which a user must know what the backup has.
-fn offers_restore(text: &str) -> bool {
-    let text = text.to_lowercase();
-    ["recover from", "restore a backup", "restore a snapshot", "--in-place"]
-        .iter()
-        .any(|words| text.contains(words))
 }
 
 /// The status of a continuous backup may be some minutes behind its store, so the age is an upper bound.
@@ -169,13 +161,17 @@ fn remedy(
         (is_about, found.message.contains(&m.name), m.node.as_deref().is_some_and(is_named), fails)
     };
     let member = report.members.iter().rev().max_by_key(fit);
-    let schedules = environment.backups.iter().flat_map(|backups| &backups.schedules).map(|it| it.name_any());
+    let schedules = environment.backups.iter().flat_map(|backups| &backups.schedules);
+    let is_failing = found.reason == Reason::BackupFailing;
+    let meant = schedules.max_by_key(|it| (schedule(it).failure().is_some() == is_failing, is_named(&it.name_any())));
+    let backups = environment.backups.as_ref().map(Backups::views).unwrap_or_default();
+    let is_refused = backups.iter().any(|it| matches!(it.failure(), Some((Reason::ObjectRefused, _))));
     let mut listed = observed.list.iter().flat_map(|list| &list.members).map(|m| m.id.to_string());
     let names = [
         ("<cluster>", Some(report.name.clone())),
         ("<member>", member.map(|m| m.name.clone())),
         ("<node>", member.and_then(|m| m.node.clone())),
-        ("<schedule>", schedules.max_by_key(|name| found.message.contains(&format!("Schedule {name} ")))),
+        ("<schedule>", meant.map(|it| it.name_any())),
         ("<ID>", listed.find(|id| is_named(id))),
     ];
     let fallback = || format!("See `kubectl etcd events {}`", report.name);
@@ -186,9 +182,7 @@ fn remedy(
     let filled = |reason: Reason| names.iter().try_fold(diagnosis::remedy(s, reason)?, fill);
     match found.reason {
         // The store is not at fault.
-        Reason::BackupFailing if diagnosis::names_backup_reason(&found.message, Reason::ObjectRefused) => {
-            filled(Reason::ObjectRefused)
-        }
+        Reason::BackupFailing if is_refused => filled(Reason::ObjectRefused),
         // The second is for an EtcdSnapshot without a schedule.
         Reason::BackupFailing => filled(found.reason).or_else(|| filled(Reason::SnapshotFailed)),
         reason => filled(reason),
@@ -232,8 +226,8 @@ pub(crate) fn render(heading: &str, findings: &[Finding], environment: &Environm
     for finding in findings {
         text = text + "\n" + finding.text(style);
     }
-    for unreadable in &environment.unreadable {
-        let _ = writeln!(text, "\nNot checked: {}", style.wrap(unreadable, 13));
+    for unreadable in environment.not_checked() {
+        let _ = writeln!(text, "\nNot checked: {}", style.wrap(&unreadable, 13));
     }
     text
 }

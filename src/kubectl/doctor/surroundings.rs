@@ -14,7 +14,7 @@ use etcd_operator_core::{
 use etcd_operator_kubernetes::{
     controllers::snapshot_schedule::stale_time,
     convert::{
-        diagnosis::{observed_cluster, schedule},
+        diagnosis::{observed_cluster, schedule, stored_problem},
         time::from_api,
     },
 };
@@ -65,6 +65,7 @@ pub(super) fn of(observed: &Observation, environment: &Environment) -> Surroundi
     let probe_error = |(name, probe): (&String, &MemberProbe)| Some((member(name.clone()), probe.failure()?));
     let stale_at = |it| (schedule(it).object, stale_time(it));
     Surroundings {
+        problem: observed.cluster.status.as_ref().and_then(stored_problem),
         operator: match environment.operator {
             OperatorState::Down(since) => diagnosis::OperatorState::Down(since.map_or_else(
                 || "there is no operator Lease".to_owned(),

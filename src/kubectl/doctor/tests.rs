@@ -193,7 +193,7 @@ fn what_serves_and_may_not_for_long_is_a_warning() {
     }
     world.operator = OperatorState::Down(Some(600));
     world.certificates = vec![certificate(3 * 86_400), certificate(300 * 86_400)];
-    world.unreadable = vec!["nodes. listing nodes: forbidden".to_owned()];
+    world.unreadable = vec![("nodes".to_owned(), "listing nodes: forbidden".to_owned())];
     assert_eq!(worst(&findings(&observed, &world)), Some(Severity::Warning));
     insta::assert_snapshot!(diagnose(&observed, &world));
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshot};
-use etcd_operator_core::{ids::Uid, observed::ObservedCluster, view::Owned};
+use etcd_operator_core::{ids::Uid, observed::ObservedCluster, view::{Owned, Presence}};
 use kube::Resource;
 
 use super::owned::OwnedObject;
@@ -34,7 +34,9 @@ pub(super) struct CachedObjects {
     /// The Secrets that the cluster references.
     pub(super) secrets: BTreeMap<String, SecretState>,
     /// The warning that `deletionProtection` is not enforced.
-    pub(super) unprotected: Option<&'static str>,
+    pub(super) unprotected: Presence<&'static str>,
+    /// A field of a status that the API server drops.
+    pub(super) dropped_field: Option<String>,
 }
 
 /// One member's part of [`CachedObjects`].
@@ -75,6 +77,7 @@ impl CachedObjects {
             && same(&self.members, &other.members, same_member)
             && same(&self.former, &other.former, same_former)
             && self.unprotected == other.unprotected
+            && self.dropped_field == other.dropped_field
             && same(&self.secrets, &other.secrets, |a, b| a.0 == b.0 && a.1.is(b.1))
     }
 }
@@ -135,7 +138,7 @@ pub(super) mod tests {
     use std::cell::Cell;
 
     use etcd_operator_api::EtcdClusterSpec;
-    use etcd_operator_core::view::{MetadataDrift, ObjectState, PdbState, Presence, ServiceKind};
+    use etcd_operator_core::view::{MetadataDrift, ObjectState, PdbState, ServiceKind};
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
@@ -174,7 +177,8 @@ pub(super) mod tests {
             members: vec![member],
             former: vec![],
             secrets: BTreeMap::from([("s".into(), SecretState::Absent)]),
-            unprotected: None,
+            unprotected: Presence::Absent,
+            dropped_field: None,
         }
     }
 
@@ -196,7 +200,8 @@ pub(super) mod tests {
             members: members.collect(),
             former: of.former.clone(),
             secrets: of.secrets.clone(),
-            unprotected: of.unprotected,
+            unprotected: of.unprotected.clone(),
+            dropped_field: of.dropped_field.clone(),
         }
     }
 
@@ -297,7 +302,8 @@ pub(super) mod tests {
             members: vec![],
             former: vec![],
             secrets: BTreeMap::new(),
-            unprotected: None,
+            unprotected: Presence::Absent,
+            dropped_field: None,
         };
         views.of(&"uid".into(), nothing, |_| view("a"));
         assert!(views.0.lock().unwrap().is_empty());

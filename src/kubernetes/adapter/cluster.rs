@@ -133,7 +133,7 @@ impl KubeWrites for Kubernetes {
     ) -> Option<ActionFuture> {
         let object = self.stored_cluster(key)?;
         let wanted = status::cluster(&object, report, now);
-        let change = change(object.status.as_ref(), &wanted)?;
+        let change = self.status_change(key, &*object, object.status.as_ref(), &wanted)?;
         // The watch may have delivered an edit since, whose generation the status would claim. Or a status write that timed
         // out, which this one would undo.
         if convert::generation(&*object) != seen.generation
@@ -142,7 +142,7 @@ impl KubeWrites for Kubernetes {
             let conflict = ApiFailure::Conflict("the EtcdCluster has changed since it was read".into());
             return Some(std::future::ready(Err(conflict)).boxed());
         }
-        Some(self.clone().patch_cluster_status(key.clone(), object, change).boxed())
+        Some(self.clone().patch_status(Failpoint::ClusterStatus, key.clone(), object, change).boxed())
     }
 
     fn act_member(&self, key: &MemberKey, action: MemberAction) -> ActionFuture {
@@ -173,8 +173,8 @@ impl KubeWrites for Kubernetes {
             return None;
         }
         let wanted = status::member(&object, facts, trouble, now);
-        let change = change(object.status.as_ref(), &wanted)?;
-        Some(self.clone().patch_status(Failpoint::MemberStatus, object, change).boxed())
+        let change = self.status_change(&key.cluster, &*object, object.status.as_ref(), &wanted)?;
+        Some(self.clone().patch_status(Failpoint::MemberStatus, key.cluster.clone(), object, change).boxed())
     }
 
     fn write_defrag_status(
@@ -186,10 +186,11 @@ impl KubeWrites for Kubernetes {
     ) -> Option<ActionFuture> {
         let all = self.0.stores.of_cluster::<EtcdDefrag>(&key.namespace, &key.name);
         let object = all.into_iter().find(|object| has_uid(&**object, defrag))?;
-        let change = change(object.status.as_ref(), &defrag::status(&object, progress, &to_api(now)))?;
-        let (this, progress) = (self.clone(), progress.clone());
+        let wanted = defrag::status(&object, progress, &to_api(now));
+        let change = self.status_change(key, &*object, object.status.as_ref(), &wanted)?;
+        let (this, key, progress) = (self.clone(), key.clone(), progress.clone());
         let write = async move {
-            this.clone().patch_status(Failpoint::OtherStatus, object.clone(), change).await?;
+            this.clone().patch_status(Failpoint::OtherStatus, key, object.clone(), change).await?;
             if let (Phase::Complete | Phase::Failed, Some(reason)) = (progress.phase, progress.reason) {
                 this.0.events.publish(&*object, reason, progress.message);
             }
@@ -225,6 +226,17 @@ fn member(cluster: ClusterKey, name: MemberName, uid: Uid) -> MemberKey {
 }
 
 impl Kubernetes {
+    /// The merge patch for the status of an object of this cluster. None if it would change nothing.
+    fn status_change<K: Stored, S: serde::Serialize + PartialEq>(
+        &self,
+        key: &ClusterKey,
+        object: &K,
+        before: Option<&S>,
+        after: &S,
+    ) -> Option<Value> {
+        change(before, after).filter(|change| !self.0.outdated_crds.drops_all(&key.uid, object, change))
+    }
+
     /// The cached EtcdCluster, unless another target has been recorded since the decision. That one may need a step first,
     /// as a downgrade does.
     fn with_target(&self, key: &ClusterKey, target: Option<&spec::Target>) -> Option<Arc<EtcdCluster>> {
@@ -247,7 +259,8 @@ impl Kubernetes {
             _ => (revision::of(cluster), None),
         };
         let Some(target) = target else { return Ok(Outcome::Outdated) };
-        // CRDs that are older than this operator prune the TLS fields. A member must never start without its certificates.
+        // A member must never start without its certificates. The Go operator records no TLS in its target, and the halt for
+        // outdated CRDs begins only after the write that has lost the TLS fields.
         let others = self.0.stores.members_of(&key.namespace, &key.uid);
         // If there are members, go by them: the spec is ahead of them while TLS is turned on or off.
         let asked = cluster
@@ -381,32 +394,6 @@ impl Kubernetes {
     /// Patches an EtcdMember's spec or metadata.
     pub(super) async fn patch_member(&self, member: &EtcdMember, change: Value) -> ActionResult {
         self.patch(Failpoint::PatchMember, member, change).await
-    }
-
-    /// Also reports the fields that the API server has pruned.
-    async fn patch_cluster_status(
-        self,
-        key: ClusterKey,
-        live: Arc<EtcdCluster>,
-        change: Value,
-    ) -> ActionResult {
-        let target = Target::of(&*live)?;
-        let stored: EtcdCluster =
-            self.0.writer.patch_status(Failpoint::ClusterStatus, &target, change.clone()).await?;
-        if let Some(message) = status::pruned(&change, &stored) {
-            self.publish_event(&key, Reason::CrdsOutdated, None, message);
-        }
-        Ok(Outcome::Done)
-    }
-
-    async fn patch_status<K: Stored>(
-        self,
-        failpoint: Failpoint,
-        live: Arc<K>,
-        change: Value,
-    ) -> ActionResult {
-        self.0.writer.patch_status::<K>(failpoint, &Target::of(&*live)?, change).await?;
-        Ok(Outcome::Done)
     }
 }
 

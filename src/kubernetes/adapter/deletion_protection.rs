@@ -8,6 +8,7 @@ use std::{
 };
 
 use etcd_operator_api::{EtcdCluster, labels};
+use etcd_operator_core::view::Presence;
 use futures::{StreamExt as _, pin_mut};
 use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
@@ -58,22 +59,20 @@ impl DeletionProtection {
     }
 
     /// The warning for a cluster whose `deletionProtection` is not enforced.
-    pub(super) fn warning(&self, cluster: &EtcdCluster) -> Option<&'static str> {
+    pub(super) fn warning(&self, cluster: &EtcdCluster) -> Presence<&'static str> {
         if !cluster.spec.is_deletion_protected() {
-            return None;
+            return Presence::Absent;
         }
         match &*self.answers.lock().unwrap_or_else(PoisonError::into_inner) {
-            [Some(Err(warning)), _] | [_, Some(Err(warning))] => Some(warning),
+            [Some(Err(warning)), _] | [_, Some(Err(warning))] => Presence::Present(*warning),
             [Some(Ok(policies)), Some(Ok(bindings))] => {
                 let is_bound = |what: &&str| {
                     policies.iter().any(|(name, protects)| protects == what && bindings.contains_key(name))
                 };
-                (!labels::PROTECTS_VALUES.iter().all(is_bound)).then_some(NOT_INSTALLED)
+                let is_enforced = labels::PROTECTS_VALUES.iter().all(is_bound);
+                if is_enforced { Presence::Absent } else { Presence::Present(NOT_INSTALLED) }
             }
-            // Until then, keep what the status says, so that a restart of the operator writes nothing.
-            _ => [NOT_INSTALLED, NOT_SERVED, FORBIDDEN].into_iter().find(|warning| {
-                cluster.status.iter().flat_map(|s| &s.conditions).any(|c| c.message.contains(warning))
-            }),
+            _ => Presence::Unknown,
         }
     }
 }

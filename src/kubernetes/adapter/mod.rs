@@ -1,7 +1,7 @@
 //! Implements the ports for a real Kubernetes. It converts objects and carries out actions; core decides.
 //!
 //! - Reads: [`reads`], [`cached_objects`], [`parts`], [`client_tls`], [`credentials`], [`nodes`], [`maintenance_window`].
-//! - Background requests that feed the reads: [`subscribe`], [`uncached`], [`deletion_protection`].
+//! - Background requests that feed the reads: [`subscribe`], [`uncached`], [`deletion_protection`], [`outdated_crds`].
 //! - Writes, by the object that they change: [`cluster`], [`member`], [`owned`], [`secrets`], [`adoption`],
 //!   [`metadata_drift`], [`defrag`], [`restore_in_place`].
 
@@ -20,6 +20,7 @@ mod maintenance_window;
 mod member;
 mod metadata_drift;
 mod nodes;
+mod outdated_crds;
 mod owned;
 mod parts;
 mod reads;
@@ -69,6 +70,7 @@ struct Inner {
     parts: parts::PartsCache,
     reservations: dry_run::Reservations,
     protection: deletion_protection::DeletionProtection,
+    outdated_crds: outdated_crds::OutdatedCrds,
 }
 
 opaque_debug!(Kubernetes);
@@ -98,6 +100,7 @@ impl Kubernetes {
             parts: parts::PartsCache::default(),
             reservations,
             protection,
+            outdated_crds: outdated_crds::OutdatedCrds::default(),
         };
         Self(Arc::new(inner))
     }

@@ -238,7 +238,8 @@ impl Kubernetes {
                 .collect(),
             from_member: source
                 .is_some_and(|name| self.0.stores.get::<EtcdMember>(&key.namespace, name).is_some()),
-            unprotected: cluster.as_deref().and_then(|cluster| self.0.protection.warning(cluster)),
+            unprotected: cluster.as_deref().map_or(Presence::Absent, |it| self.0.protection.warning(it)),
+            dropped_field: self.0.outdated_crds.dropped_field(&key.uid),
             snapshot,
             is_saving,
             cluster,
@@ -326,8 +327,10 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
             );
             view.warnings.extend(maintenance_window::warning(cluster));
             let reason = Reason::DeletionNotProtected;
-            view.warnings
-                .extend(cached.unprotected.map(|message| SpecWarning { reason, message: message.into() }));
+            let unprotected = cached.unprotected.present().copied();
+            view.warnings.extend(unprotected.map(|message| SpecWarning { reason, message: message.into() }));
+            view.is_protection_unknown = cached.unprotected == Presence::Unknown;
+            view.dropped_field.clone_from(&cached.dropped_field);
             if let Some(service) =
                 cached.own.get(&Owned::Service(ServiceKind::Client)).and_then(OwnedObject::get::<Service>)
             {

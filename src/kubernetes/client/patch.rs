@@ -44,6 +44,23 @@ pub fn diff_of<T: Serialize>(before: Option<&T>, after: &T) -> Result<Option<Val
     Ok(diff(&before, &serde_json::to_value(after)?))
 }
 
+/// The paths of the fields that `patch` sets and `result` lacks. Each begins with `path`. A list counts as one field.
+pub(crate) fn missing(patch: &Value, result: &Value, path: &str) -> Vec<String> {
+    if let (Some(sent), Some(kept)) = (patch.as_array(), result.as_array()) {
+        let has_lost = sent.iter().zip(kept).any(|(sent, kept)| !missing(sent, kept, path).is_empty());
+        return Vec::from_iter(has_lost.then(|| path.to_owned()));
+    }
+    let set = patch.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    set.flat_map(|(field, value)| {
+        let path = format!("{path}.{field}");
+        match result.get(field) {
+            Some(kept) => missing(value, kept, &path),
+            None => vec![path],
+        }
+    })
+    .collect()
+}
+
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(map) => Value::Object(
@@ -58,6 +75,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn each_field_that_the_result_lacks_is_named() {
+        let result = json!({"a": 1, "b": {"c": 2}, "list": [{"d": 3}]});
+        assert_eq!(missing(&json!({"a": 1, "gone": null, "list": [{"d": 3}]}), &result, "s"), [""; 0]);
+        let patch = json!({"b": {"c": 2, "e": {}}, "f": 4, "list": [{"d": 3, "g": 5}]});
+        assert_eq!(missing(&patch, &result, "s"), ["s.b.e", "s.f", "s.list"]);
+    }
 
     #[test]
     fn nothing_to_change_is_no_patch() {

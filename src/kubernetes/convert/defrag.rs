@@ -2,7 +2,7 @@
 
 use etcd_operator_api::{
     DefragOutcome, DefragPhase, DefragRule, EtcdDefrag, EtcdDefragStatus, MemberDefragStatus, MemberRole,
-    bytes, conditions, readiness::Readiness,
+    bytes, conditions, labels, readiness::Readiness,
 };
 use etcd_operator_core::{
     kinds::defrag::{DefragView, MemberDefrag, MemberOutcome, Phase, Progress, Rule},
@@ -28,6 +28,7 @@ pub(crate) fn view(defrag: &EtcdDefrag) -> DefragView {
         name: defrag.name_any(),
         uid: defrag.uid().unwrap_or_default().into(),
         rule: rule(defrag.spec.rule.as_ref()),
+        is_forced: defrag.annotations().get(labels::FORCE_DEFRAG).is_some_and(|value| value == "true"),
         status: progress(defrag.status.as_ref()),
     }
 }

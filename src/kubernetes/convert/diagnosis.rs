@@ -1,6 +1,6 @@
 //! Converts objects into the input of core's diagnosis, for the operator and for the plugin.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshotSchedule, Reason, conditions, names};
+use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdMember, EtcdSnapshotSchedule, Reason, conditions, names};
 use etcd_operator_core::{
     condition::{Condition, ConditionStatus},
     diagnosis::{self, BackupView, ConditionType},
@@ -50,9 +50,14 @@ pub fn reported(stored: &[v1::Condition]) -> Vec<(ConditionType, Condition)> {
         .collect()
 }
 
+/// The reason in `status.problem`. None if this build does not know it.
+pub fn stored_problem(status: &EtcdClusterStatus) -> Option<Reason> {
+    status.problem.as_ref()?.parse().ok()
+}
+
 /// See [`diagnosis::problem`].
-pub fn problem(stored: &[v1::Condition]) -> Option<Reason> {
-    diagnosis::problem(reported(stored).iter().map(|(kind, condition)| (*kind, condition)))
+pub fn problem(stored: &[v1::Condition], cause: Option<Reason>) -> Option<Reason> {
+    diagnosis::problem(reported(stored).iter().map(|(kind, condition)| (*kind, condition)), cause)
 }
 
 /// A schedule or a snapshot with these conditions.

@@ -11,7 +11,7 @@ use etcd_operator_core::{
     reason::Reason,
     record::{ClusterRecord, MemberRecord, MtlsRecord, MtlsRemoval, Pass, VolumeReplacement},
     spec::{Blueprint, Drift, Permit, RefusedField, SpecWarning},
-    termination_message::{Cause, NO_SPACE, cause, is_volume_full, restored_bytes},
+    termination_message::{Cause, NO_SPACE, is_volume_full},
     topics::recovery::quorum_loss::LONGEST_REQUEST,
     version::EtcdVersion,
     view::{ClusterView, JoinInstruction, MemberView, PodFailure, PodView, PvcView, Restore},
@@ -105,6 +105,8 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         client_service_excludes: None,
         client_service_keeps_selector: false,
         jwt: None,
+        is_protection_unknown: false,
+        dropped_field: None,
         warnings: warnings(object),
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),
@@ -295,8 +297,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let restore = match phase {
         _ if !resources::is_restore(object) => None,
         _ if helper_pod::succeeded(object) => {
-            let message = helper_pod::last_termination(object).and_then(|end| end.message.as_deref());
-            Some(Restore::Done(message.and_then(restored_bytes)))
+            Some(Restore::Done(helper_pod::restored(object).and_then(|restored| restored.database_bytes)))
         }
         Some("Failed") => None,
         _ if container.is_some_and(is_running) => Some(Restore::Running),
@@ -338,7 +339,6 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         ended: matches!(phase, Some("Failed" | "Succeeded"))
             || matches!(restore, Some(Restore::Done(_)))
             || (recovers_with_agent && helper_pod::last_termination(object).is_some())
-            || recovery::is_outdated(object)
             || never_starts,
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
@@ -379,7 +379,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
             .and_then(|c| memory_limit(c.resources.as_ref())),
         is_recovery,
         has_rewritten: if recovers_with_agent {
-            helper_pod::succeeded(object) && !recovery::is_outdated(object)
+            helper_pod::succeeded(object)
         } else {
             is_recovery && is_ready(object)
         },
@@ -395,8 +395,8 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
 /// Whether a failing injected container may explain this failure. Without its mesh, etcd reaches no peer. And after a reboot,
 /// the kubelet reports etcd's last exit until all init containers have run.
 fn may_follow_from_injected(failure: &PodFailure, owner: &EtcdMember) -> bool {
-    let PodFailure::CrashLooping(message) = failure else { return false };
-    match cause(message) {
+    let PodFailure::CrashLooping(exit) = failure else { return false };
+    match exit.cause {
         Cause::Unknown => true,
         Cause::EmptyDataDirectory => !member(owner).had_data(),
         Cause::Damaged | Cause::Inconsistent | Cause::Configuration => false,
@@ -407,7 +407,7 @@ fn may_follow_from_injected(failure: &PodFailure, owner: &EtcdMember) -> bool {
 /// line may name only a consequence.
 fn last_exit(container: &ContainerStatus) -> Option<String> {
     let end = container.last_state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code != 0)?;
-    let message = termination_message(end.message.as_deref());
+    let message = termination_message(end.message.as_deref()).message;
     let is_full = end.message.as_deref().is_some_and(is_volume_full);
     Some(if is_full && !is_volume_full(&message) { NO_SPACE.to_owned() } else { message })
 }

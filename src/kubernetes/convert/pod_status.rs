@@ -3,10 +3,12 @@
 use etcd_operator_api::names;
 pub use etcd_operator_api::pods::is_ready;
 use etcd_operator_core::{
+    exit::Exit,
     scheduler::NO_SUCH_NODE,
     termination_message::{Cause, UNRESTORABLE, cause, system_error},
     view::PodFailure,
 };
+use etcd_operator_task::Outcome;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 
 use crate::resources::waiting::is_held;
@@ -96,11 +98,17 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         return Some(not_started(summary(terminated.message.as_deref())));
     }
     if restores {
-        let why = terminated.message.clone().unwrap_or_else(|| "see its log".to_owned());
+        let why = agent_message(terminated).unwrap_or_else(|| "see its log".to_owned());
         let is_final = terminated.exit_code == i32::from(UNRESTORABLE);
         return Some(if is_final { PodFailure::Unrestorable(why) } else { PodFailure::Restore(why) });
     }
     Some(PodFailure::CrashLooping(termination_message(terminated.message.as_deref())))
+}
+
+/// The sentence in the agent's termination message.
+pub(crate) fn agent_message(end: &ContainerStateTerminated) -> Option<String> {
+    let text = end.message.as_deref()?;
+    Outcome::read(text).and_then(|mut outcome| outcome.message_mut().cloned()).or_else(|| Some(text.to_owned()))
 }
 
 /// Whether the Pod's deletion has ended the container. etcd exits with an error if it is stopped before it has found a leader.
@@ -216,13 +224,15 @@ fn first_sentence(text: Option<&str>) -> String {
 /// keeps, so the panic's message is lost.
 const FOREIGN_ENTRY: [&str; 2] = ["pbutil.MustUnmarshal", "etcdserver/apply.Apply("];
 
-/// It begins with etcd's own panic message.
 const FOREIGN_MESSAGE: &str = "unmarshal should never fail: its log has entries of another etcd version, which this one cannot read. Set version back, and see docs/maintenance.md#log-padding";
 
 /// Stack frames of an etcd that dies while it opens its database. bbolt reads every page then, and panics on a bad one. For a
 /// page beyond the end of the file, Go prints all goroutines, and the last is bbolt's.
 const OPENS_DATABASE: [&str; 3] =
     ["backend.newBackend(", "bbolt.(*DB).freepages", "etcdserver.recoverSnapshot("];
+
+/// bbolt's own error for a file that it cannot open.
+const INVALID_DATABASE: &str = "invalid database";
 
 const UNREADABLE_MESSAGE: &str = "etcd cannot read its database file";
 
@@ -234,7 +244,7 @@ const EMPTY_WAL: [&str; 2] =
 /// "unexpected EOF" that was logged as an error before etcd was killed says nothing about its data. The first line of a
 /// panic repeats the message. That line is used if the stack has pushed the log line out of the 2048 bytes that the kubelet
 /// keeps. If the tail has an error of the operating system, a message about damaged data names it too.
-pub(crate) fn termination_message(text: Option<&str>) -> String {
+pub(crate) fn termination_message(text: Option<&str>) -> Exit {
     let text = text.unwrap_or_default();
     let panic = |line: &str| {
         let start = ["panic: ", "fatal error: "].into_iter().find_map(|start| line.strip_prefix(start));
@@ -253,23 +263,26 @@ pub(crate) fn termination_message(text: Option<&str>) -> String {
             None => message,
         })
     });
-    let unread =
-        || FOREIGN_ENTRY.iter().all(|frame| text.contains(frame)).then(|| FOREIGN_MESSAGE.to_owned());
+    let has_all = |parts: &[&str]| parts.iter().all(|part| text.contains(part));
     let opens_database = OPENS_DATABASE.iter().any(|frame| text.contains(frame));
-    let panicked = match panicked {
-        _ if EMPTY_WAL.iter().all(|part| text.contains(part)) => {
-            Some("failed to read WAL: it has no raft state".to_owned())
+    let shorten = |message: &str| message.chars().take(300).collect::<String>();
+    let by_stack = |cause, message: &str| Exit { cause, message: shorten(message) };
+    let exit = match (reported, panicked) {
+        (Some(message), _) => shorten(&message).as_str().into(),
+        _ if has_all(&EMPTY_WAL) => by_stack(Cause::Damaged, "failed to read WAL: it has no raft state"),
+        (_, Some(panic)) if opens_database => {
+            // Only a panic that names a cause of higher precedence, such as a permission, overrules the stack.
+            let found = cause(&format!("{INVALID_DATABASE}: {}", shorten(&panic)));
+            by_stack(found, &format!("{UNREADABLE_MESSAGE}: {panic}"))
         }
-        Some(panic) if opens_database => Some(format!("{UNREADABLE_MESSAGE}: {panic}")),
-        None if opens_database => Some(UNREADABLE_MESSAGE.to_owned()),
-        other => other,
+        (_, Some(panic)) => shorten(&panic).as_str().into(),
+        _ if opens_database => by_stack(Cause::Damaged, UNREADABLE_MESSAGE),
+        _ if has_all(&FOREIGN_ENTRY) => by_stack(Cause::Configuration, FOREIGN_MESSAGE),
+        _ => by_stack(Cause::Unknown, "etcd exited. See its log"),
     };
-    let message =
-        reported.or(panicked).or_else(unread).unwrap_or_else(|| "etcd exited. See its log".to_owned());
-    let message: String = message.chars().take(300).collect();
-    match system_error(text).filter(|_| cause(&message) == Cause::Damaged) {
-        Some(error) => format!("{message}: {error}"),
-        None => message,
+    match system_error(text).filter(|_| exit.cause == Cause::Damaged) {
+        Some(error) => Exit { cause: cause(error), message: format!("{}: {error}", exit.message) },
+        None => exit,
     }
 }
 
@@ -362,9 +375,9 @@ mod tests {
     #[test]
     fn damaged_data_is_known_at_the_first_exit_and_a_forbidden_file_is_not_damaged() {
         for (what, tail) in tails() {
-            let message = termination_message(Some(tail));
+            let Exit { cause, message } = termination_message(Some(tail));
             let expected = if what.contains("forbidden") { Cause::Configuration } else { Cause::Damaged };
-            assert_eq!(cause(&message), expected, "{what}: {message}");
+            assert_eq!(cause, expected, "{what}: {message}");
         }
     }
 
@@ -373,8 +386,8 @@ mod tests {
         for (what, tail) in tails() {
             for error in ["permission denied", "no space left on device", "input/output error"] {
                 let text = format!("db\",\"error\":\"open db: {error}\"}}\n{tail}");
-                let message = termination_message(Some(&text));
-                assert_ne!(cause(&message), Cause::Damaged, "{what}: {message}");
+                let Exit { cause, message } = termination_message(Some(&text));
+                assert_ne!(cause, Cause::Damaged, "{what}: {message}");
             }
         }
     }

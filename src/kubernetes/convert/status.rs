@@ -11,7 +11,6 @@ use etcd_operator_core::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1;
 use kube::ResourceExt;
-use serde_json::Value;
 
 use crate::{
     convert::{
@@ -119,37 +118,14 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
         generation,
         &to_api(now),
     );
-    // An older CRD prunes this copy, so its absence alone causes no write. Each removal of a client changes a condition.
-    if !status.client_certificates.is_empty() || object.status.as_ref() != Some(&status) {
-        status.client_certificates = crl::to_status(&report.record.client_certificates);
-    }
-    // An older CRD prunes these, so their absence alone causes no write.
-    if status.running_version.is_some() || object.status.as_ref() != Some(&status) {
-        let versions: Vec<String> = report.versions.iter().map(ToString::to_string).collect();
-        status.running_version =
-            (!versions.is_empty()).then(|| versions.join(",")).or(status.running_version);
-        status.problem = diagnosis::problem(&status.conditions).map(|reason| reason.to_string());
-    }
+    status.client_certificates = crl::to_status(&report.record.client_certificates);
+    let versions: Vec<String> = report.versions.iter().map(ToString::to_string).collect();
+    status.running_version = (!versions.is_empty()).then(|| versions.join(",")).or(status.running_version);
+    // A condition that is kept still has its cause.
+    let kept = diagnosis::stored_problem(&status).filter(|_| report.degraded.keeps_previous());
+    status.problem = diagnosis::problem(&status.conditions, report.cause.or(kept)).map(|it| it.to_string());
     status.db_size_bytes = db_size(object, &status, report.db_size);
     status
-}
-
-/// The warning if `stored` lacks a field that the status patch `change` has set.
-pub(crate) fn pruned(change: &Value, stored: &EtcdCluster) -> Option<String> {
-    let field = missing(change, &serde_json::to_value(&stored.status).ok()?)?;
-    Some(format!(
-        "the API server drops status.{field}, because the CRDs are older than the operator. A failed change may not be rolled back or retried. Apply the CRDs of the operator's release, then run `kubectl etcd restart {}` if the cluster says RolledBack",
-        stored.name_any()
-    ))
-}
-
-/// The path of the first field that `change` sets and `kept` lacks.
-fn missing(change: &Value, kept: &Value) -> Option<String> {
-    let mut set = change.as_object()?.iter().filter(|(_, value)| !value.is_null());
-    set.find_map(|(field, value)| match kept.get(field) {
-        Some(kept) => missing(value, kept).map(|inner| format!("{field}.{inner}")),
-        None => Some(field.clone()),
-    })
 }
 
 /// The database size alone triggers no write until it has changed by a quarter.

@@ -36,24 +36,30 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
             generation: retry.generation.unsigned_abs(),
             attempts: retry.attempts.unsigned_abs(),
             after: from_api(&retry.after),
-            awaits: retry.awaits.map(|awaits| match awaits {
+            awaits: awaits(good, retry).map(|awaits| match awaits {
                 RetryAwaits::TrialPod => Awaits::TrialPod,
                 RetryAwaits::SpareVoter => Awaits::SpareVoter,
                 RetryAwaits::Request => Awaits::Request,
                 RetryAwaits::Nothing => Awaits::Nothing,
             }),
             node_wait: retry.node_wait_seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
-            crashed: retry.crashed,
+            crashed: retry.crashed.unwrap_or_default(),
         }),
         rollback: good.rollback.as_ref().map(rollback),
         resumed: good.resumed.as_ref().map(rollback),
     }))
 }
 
+/// A release that has not recorded whether etcd crashed may have paused for a crash. So only a user's request ends that pause.
+fn awaits(good: &LastGoodStatus, retry: &RetryStatus) -> Option<RetryAwaits> {
+    retry.awaits.or((retry.crashed.is_none() && good.rollback.is_some()).then_some(RetryAwaits::Request))
+}
+
 fn rollback(status: &RollbackStatus) -> Rollback {
     Rollback {
         generation: status.generation.unsigned_abs(),
-        revision: status.revision.clone(),
+        // No spec has the empty digest, so any edit ends a pause that was recorded without one.
+        revision: status.revision.clone().unwrap_or_default(),
         keeps_metadata: status.keeps_metadata,
         restart: status.restarted_at.clone(),
         member: status.member.as_str().into(),
@@ -89,7 +95,7 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
     });
     let rollback_status = |rollback: &Rollback| RollbackStatus {
         generation: signed(rollback.generation),
-        revision: rollback.revision.clone(),
+        revision: Some(rollback.revision.clone()).filter(|digest| !digest.is_empty()),
         keeps_metadata: rollback.keeps_metadata,
         restarted_at: rollback.restart.clone(),
         member: rollback.member.to_string(),
@@ -115,7 +121,7 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
                     Awaits::Nothing => RetryAwaits::Nothing,
                 }),
                 node_wait_seconds: retry.node_wait.map(|wait| signed(wait.as_secs())),
-                crashed: retry.crashed,
+                crashed: Some(retry.crashed),
             }),
             rollback: last.rollback.as_ref().map(rollback_status),
             resumed: last.resumed.as_ref().map(rollback_status),
@@ -338,7 +344,7 @@ mod tests {
 
         let rollback = Rollback {
             keeps_metadata: true,
-            revision: Some("0123".into()),
+            revision: "0123".into(),
             generation: 7,
             restart: Some("today".into()),
             member: "db-a".into(),
@@ -348,7 +354,7 @@ mod tests {
             generation: 7,
             attempts: 2,
             after: Time(1_767_225_600_000),
-            crashed: Some(false),
+            crashed: false,
             awaits: Some(Awaits::TrialPod),
             node_wait: Some(Duration::from_secs(95)),
         };
@@ -413,22 +419,16 @@ mod tests {
     }
 
     #[test]
-    fn a_crd_that_prunes_the_new_fields_causes_no_further_write() {
-        let before = settled(old_spec());
-        let cluster = edited(&before, &json!({ "spec": new_spec() }));
-        let good = LastGood::of(observed::cluster(&before).blueprint, 3);
-        let record = ClusterRecord {
-            derived: Derived { quota: Some(204 * MIB), snapshot_count: Some(170) },
-            last_good: Some(Box::new(good)),
-            broken_links: vec![BrokenLink { from: "db-a".into(), to: "db-b".into() }],
-            ..accepting(&cluster)
-        };
-        let pruning =
-            json!({"status": {"derivedSnapshotCount": null, "lastGood": null, "brokenLinks": null}});
-        let pruned = edited(&written(&cluster, &record), &pruning);
-        let read = observed::cluster_record(&pruned);
-        assert_eq!((&read.target, read.derived.quota), (&record.target, record.derived.quota));
-        assert_eq!(change(&pruned, &read), None);
+    fn a_rollback_of_an_earlier_release_is_read_as_one_of_today_and_written_once() {
+        let cluster = settled(old_spec());
+        let good = json!({"spec": status(&cluster)["observed"],
+            "rollback": {"generation": 2, "member": "db-a", "message": "it crashes"},
+            "retry": {"generation": 2, "attempts": 0, "after": "2026-01-01T00:00:00Z"}});
+        let cluster = edited(&cluster, &json!({"status": {"lastGood": good}}));
+        let record = observed::cluster_record(&cluster);
+        let retry = record.last_good.as_ref().unwrap().retry.unwrap();
+        assert_eq!((retry.awaits, retry.crashed), (Some(Awaits::Request), false));
+        assert_eq!(status(&written(&cluster, &record))["lastGood"]["rollback"], good["rollback"]);
     }
 
     #[test]

@@ -59,8 +59,8 @@ pub fn with_part(member: &EtcdMember, target: &ObservedClusterSpec, part: Part) 
             spec.initial_cluster = had.initial_cluster;
             spec.replicas = had.replicas;
             spec.dormant = had.dormant;
-            // A member loses TLS only through the transition stages. Otherwise a target without TLS comes from an earlier
-            // operator or older CRDs.
+            // A member loses TLS only through the transition stages. Otherwise a target without TLS comes from the Go
+            // operator.
             if !mounts(had.tls.as_ref()).is_transitioning() {
                 let auto = had.tls.as_ref().is_some_and(|tls| tls.peer_auto_tls);
                 spec.tls = target.tls.clone().or(had.tls);

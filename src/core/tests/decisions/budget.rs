@@ -423,7 +423,7 @@ fn a_pause_keeps_the_count_that_an_earlier_release_has_derived_for_a_small_volum
     s.cluster.recorded.target.as_mut().unwrap().blueprint.snapshot_count = Some(170);
     let rollback = Rollback {
         generation: s.cluster.generation,
-        revision: None,
+        revision: String::new(),
         keeps_metadata: false,
         restart: None,
         member: "m1".into(),

@@ -142,7 +142,7 @@ fn a_canary_that_fails_with_the_last_good_spec_too_rejects_its_certificate_at_on
     let canary = &s.members[n].member;
     let rollback = Rollback {
         generation: s.cluster.generation,
-        revision: None,
+        revision: String::new(),
         keeps_metadata: false,
         restart: None,
         member: canary.name.clone(),

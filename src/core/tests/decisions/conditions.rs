@@ -2,6 +2,7 @@
 
 use etcd_operator_core::{
     condition::ConditionStatus,
+    diagnosis::problem_of,
     reason::Reason,
     situation::ClusterSituation,
     view::{ObjectState, Owned, PodFailure, PodView, Presence, ServiceKind},
@@ -87,4 +88,25 @@ fn progressing_names_what_blocks_the_first_member() {
     let said = report(&s).progressing;
     assert_eq!(said.reason, Reason::WaitingForSeed);
     assert_has(&said.message, &["Service c"]);
+}
+
+#[test]
+fn the_problem_is_the_cause_behind_a_condition_whatever_its_message_says() {
+    let mut s = cluster(4, vec![voter(0), voter(1), voter(2), joined(3)]);
+    s.members[3].member.recorded.member_id = None;
+    let trouble = Some(PodFailure::CrashLooping("cannot fetch cluster info from peer urls".into()));
+    (s.members[3].pod, s.members[3].probe) = (Presence::Present(PodView { trouble, ..idle_pod(3) }), silent());
+    let mut report = report(&s);
+    report.degraded.message.clear();
+    report.progressing.message.clear();
+    assert_eq!((report.degraded.reason, problem_of(&report)), (Reason::PodCrashLooping, Some(Reason::CannotJoin)));
+}
+
+#[test]
+fn a_new_operator_keeps_the_status_until_it_knows_whether_deletions_are_refused() {
+    let mut s = healthy(3);
+    for is_unknown in [false, true] {
+        s.cluster.is_protection_unknown = is_unknown;
+        assert_eq!(etcd_operator_core::status::is_provisional(&s, &report(&s)), is_unknown);
+    }
 }

@@ -151,7 +151,7 @@ fn an_expired_restore_hides_no_later_refusal_or_rollback() {
             s.cluster.blueprint.pod = "fits no node".into();
             let rollback = Some(Rollback {
                 generation: s.cluster.generation,
-                revision: None,
+                revision: String::new(),
                 keeps_metadata: false,
                 restart: None,
                 member: "m1".into(),

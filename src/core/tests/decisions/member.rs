@@ -65,9 +65,8 @@ fn a_healthy_voter_needs_nothing() {
     assert_eq!(decide(&situation(voter(1))), MemberDecision::Settled);
 }
 
-// An API server whose CRDs are older does not keep it, and must not be asked again and again.
 #[test]
-fn the_directory_in_which_a_member_answers_is_recorded_with_whatever_else_is_new() {
+fn the_directory_in_which_a_member_answers_is_recorded() {
     let adopted = |probe, ready| {
         let mut m = in_pod(voter(1), |pod| pod.data_dir = Some("default.etcd".into()));
         (m.member.recorded.ready, m.probe) = (ready, probe);
@@ -75,8 +74,8 @@ fn the_directory_in_which_a_member_answers_is_recorded_with_whatever_else_is_new
     };
     let (data_dir, node) = (Some("default.etcd".into()), pod(1).node);
     let recorded = MemberRecord { data_dir, node, ..voter(1).member.recorded };
-    assert_eq!(adopted(serves(1), false), MemberDecision::Record(recorded));
-    assert_eq!(adopted(serves(1), true), MemberDecision::Settled);
+    assert_eq!(adopted(serves(1), false), MemberDecision::Record(recorded.clone()));
+    assert_eq!(adopted(serves(1), true), MemberDecision::Record(recorded));
     assert!(!matches!(adopted(unknown(), false), MemberDecision::Record(_)), "its data may be elsewhere");
 }
 
@@ -128,7 +127,7 @@ fn a_lost_pod_comes_back_while_the_spec_is_refused_and_nothing_else_is_done() {
     };
     let lost = MemberFacts { pod: Presence::Absent, probe: unknown(), ..voter(1) };
     let evicted = in_pod(dead(1), |pod| pod.ended = true);
-    for reason in [Reason::InvalidSpec, Reason::UnexplainedMember] {
+    for reason in [Reason::InvalidSpec, Reason::UnexplainedMember, Reason::CrdsOutdated] {
         assert!(matches!(act(&off(reason, lost.clone())), MemberAction::CreatePod { pvc_uid: Some(_), .. }));
         assert!(matches!(act(&off(reason, evicted.clone())), MemberAction::DeletePod { .. }));
         let metadata_drift =

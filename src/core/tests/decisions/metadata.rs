@@ -172,7 +172,7 @@ fn a_pause_of_an_earlier_release_stands_and_restarts_nothing() {
         // As 732be9be leaves it.
         s.cluster.recorded.target.as_mut().unwrap().blueprint.pod = "p".into();
         let good = s.cluster.recorded.last_good.as_mut().unwrap();
-        good.rollback.as_mut().unwrap().revision = None;
+        good.rollback.as_mut().unwrap().revision.clear();
         good.retry.as_mut().unwrap().after = s.now + Duration::from_secs(3_600);
         for m in &mut s.members {
             (m.member.blueprint.metadata, m.member.metadata_generation) = (label.into(), 0);

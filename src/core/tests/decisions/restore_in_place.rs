@@ -117,7 +117,7 @@ fn while_a_rollout_is_paused_a_restore_uses_the_last_good_spec_and_the_pause_out
         let (generation, member) = (s.cluster.generation, "m1".into());
         let rollback = Some(Rollback {
             generation,
-            revision: None,
+            revision: String::new(),
             keeps_metadata: false,
             restart: None,
             member,

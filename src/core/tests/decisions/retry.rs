@@ -189,7 +189,7 @@ fn the_retry_that_an_earlier_release_has_planned_needs_a_trial_pod_too() {
     let mut s = had_no_node(1, "no node");
     retry_of(&mut s).awaits = None;
     let mut older = s.clone();
-    retry_of(&mut older).crashed = None;
+    retry_of(&mut older).awaits = Some(Awaits::Request);
     assert_eq!((lasts(&mut older, 600), decide(&older)), (None, ClusterDecision::Settled));
     assert_eq!(decide(&s), ClusterDecision::Settled, "before the time that it has planned");
     assert_eq!(lasts(&mut s, 600), None);
@@ -261,7 +261,7 @@ fn a_pause_of_an_earlier_release_restarts_no_member_and_ends_with_any_edit() {
     settle(&mut s);
     // It recorded the last good settings as the target, and no digest.
     s.cluster.recorded.target.as_mut().unwrap().blueprint = blueprint();
-    s.cluster.recorded.last_good.as_mut().unwrap().rollback.as_mut().unwrap().revision = None;
+    s.cluster.recorded.last_good.as_mut().unwrap().rollback.as_mut().unwrap().revision.clear();
     assert_eq!((next(&s), settle(&mut s), s.rollback().is_some()), (None, 0, true));
     edit(&mut s, |_| {});
     assert_eq!(settle(&mut s), 2);
@@ -276,13 +276,13 @@ fn a_crash_during_a_pause_counts_against_the_next_retry() {
     pass(&mut s, 60);
     let crashed =
         |s: &ClusterSituation| s.cluster.recorded.last_good.as_ref().unwrap().retry.unwrap().crashed;
-    assert_eq!(crashed(&s), Some(false));
+    assert!(!crashed(&s));
     stop(&mut s, 1, Some(PodFailure::CrashLooping("etcd exited with code 255".into())));
     record(&mut s);
-    assert_eq!(crashed(&s), Some(false), "its node may have rebooted");
+    assert!(!crashed(&s), "its node may have rebooted");
     stop(&mut s, 1, Some(PodFailure::OutOfMemory));
     record(&mut s);
-    assert_eq!(crashed(&s), Some(true));
+    assert!(crashed(&s));
 }
 
 #[test]

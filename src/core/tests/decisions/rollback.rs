@@ -802,5 +802,5 @@ fn a_member_that_is_ahead_gets_a_larger_quota_and_keeps_its_revision() {
 fn the_target_stays_during_a_pause_and_the_digest_of_its_revision_never_changes() {
     let s = rolled_back();
     assert_eq!((s.target().unwrap().pod.as_str(), target(&s).pod.as_str()), ("bad", "p"));
-    assert_eq!(s.rollback().unwrap().1.revision.as_deref(), Some("19bba88dd0c02c79"));
+    assert_eq!(s.rollback().unwrap().1.revision, "19bba88dd0c02c79");
 }

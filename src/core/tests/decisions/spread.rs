@@ -87,7 +87,7 @@ fn the_most_crowded_node_gives_up_a_voter_first() {
 fn a_voter_moves_only_once_the_status_names_it_and_this_process_has_waited() {
     let mut s = on("aab", "c");
     s.now = s.now + std::time::Duration::from_secs(900);
-    assert_eq!(decide(&s), ClusterDecision::Settled, "CRDs of an earlier release drop the record");
+    assert_eq!(decide(&s), ClusterDecision::Settled, "the status names no voter yet");
     assert_eq!(moves(&mut s, 0), Some(1));
     s.crowded_since = Some(s.now);
     assert_eq!([moves(&mut s, 299), moves(&mut s, 1)], [None, Some(1)]);

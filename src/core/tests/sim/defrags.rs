@@ -203,6 +203,7 @@ impl World {
                     name: uid.0.clone(),
                     uid,
                     rule,
+                    is_forced: false,
                     status: Progress::default(),
                 });
                 self.log(|| "user: creates an EtcdDefrag".into());

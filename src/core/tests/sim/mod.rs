@@ -8,7 +8,7 @@
 //! with invariants of their own; the last has [`load`], [`links`], [`slow`], [`outages`] and the [`yardstick`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
 //! [`story`] and [`scenarios`] (readable traces).
 //!
-//! Tests: [`planted`] (every planted fault is caught), [`regressions`] (rare situations, from a seed or a [`script`], seen by the [`observer`]),
+//! Tests: [`planted`] (every planted fault is caught), [`regressions`] (rare situations, each from a [`script`], seen by the [`observer`]),
 //! [`exhaustive`] (every order of a few events) and [`model`] (a small model of its own, explored exhaustively).
 
 pub(crate) mod actors;

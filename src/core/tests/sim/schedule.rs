@@ -13,7 +13,7 @@ use super::{
     maintenance::{Calendar, EVACUATE_AFTER},
     mutants::Mutant,
     nodes::{NODES, Pool},
-    observer::{Event, Observer, Situation},
+    observer::Event,
     outages::OUTAGES,
     recreations::RECREATIONS,
     restores::{RESTORES, Restores},
@@ -33,8 +33,6 @@ pub(crate) struct Outcome {
     pub(crate) steps: Vec<u64>,
     /// It had to converge, and the rounds that it took.
     pub(crate) converged: Option<u64>,
-    /// How many conditions of the observed situation were met.
-    pub(crate) met: usize,
 }
 
 /// Fair rounds within which everything must be done. A member takes about ten; what only time cures is waited for with the
@@ -46,20 +44,10 @@ pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
     replay(seed, mutant, None, false)
 }
 
-/// The whole schedule of a seed, with an observer.
-pub(crate) fn observed(seed: u64, situation: Situation) -> Outcome {
-    let mut w = World::new(seed, None, false);
-    w.observer = Some(Observer::new(situation, &w));
-    play(w, seed, None)
-}
-
 /// The schedule of a seed, perhaps only some of its steps. Each step has chance of its own, so that it stays what it is when
 /// others are left out.
 fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool) -> Outcome {
-    play(World::new(seed, mutant, traced), seed, only)
-}
-
-fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
+    let mut w = World::new(seed, mutant, traced);
     if OUTAGES.contains(&seed) {
         let steps = w.play_outages(only);
         let converged = w.has_converged().then_some(0);
@@ -197,8 +185,7 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
 
 fn outcome(w: World, steps: Vec<u64>, converged: Option<u64>) -> Outcome {
     let story = w.story.map(Story::text).unwrap_or_default();
-    let met = w.observer.map_or(0, |observer| observer.met());
-    Outcome { violation: w.violation, coverage: w.coverage, story, steps, converged, met }
+    Outcome { violation: w.violation, coverage: w.coverage, story, steps, converged }
 }
 
 /// The schedule of a seed, told to a person. Of one that breaks a property, only the steps that it takes to break one.

@@ -167,7 +167,7 @@ pub(crate) struct World {
     pub(crate) story: Option<Story>,
     /// Whether deleted Pods stay after their process has ended. Only scripts set this.
     pub(crate) pods_linger: bool,
-    /// In the schedules of regression tests.
+    /// In scripts.
     pub(crate) observer: Option<Box<Observer>>,
     pub(crate) violation: Option<String>,
 }

@@ -236,7 +236,7 @@ impl World {
         let is_asked = match retry.awaits {
             Some(Awaits::Request) => needs_etcd || yardstick.attempts.failed > 1,
             Some(Awaits::SpareVoter) => needs_etcd,
-            Some(Awaits::TrialPod) => needs_etcd && retry.crashed == Some(true),
+            Some(Awaits::TrialPod) => needs_etcd && retry.crashed,
             Some(Awaits::Nothing) | None => false,
         };
         let is_calm = self.now.since(yardstick.attempts.failed_at) > FORGOTTEN;

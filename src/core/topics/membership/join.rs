@@ -8,7 +8,6 @@ use crate::{
     guard::Change,
     ids::MemberId,
     reason::Reason,
-    record::MemberRecord,
     situation::{MemberSituation, ObservedList, Owner},
     view::{JoinInstruction, MemberView, PodView},
 };
@@ -112,9 +111,8 @@ pub(crate) fn record(s: &MemberSituation, pod: Option<&PodView>) -> Option<Membe
         Probe::Silent { .. } if s.facts.is_down() => new.ready = false,
         Probe::Silent { .. } | Probe::Unknown { .. } => {}
     }
-    // The data directory alone causes no write: CRDs older than this operator would prune the field every time.
-    let mut compared = MemberRecord { data_dir: old.data_dir.clone(), ..new.clone() };
-    // The same goes for the node, unless an evacuation needs it. CRDs with `evacuation` have that field.
+    // The node alone is not worth a write, unless an evacuation needs it.
+    let mut compared = new.clone();
     if !s.records_node {
         compared.node.clone_from(&old.node);
     }

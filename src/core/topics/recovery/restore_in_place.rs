@@ -124,7 +124,7 @@ pub(crate) fn request(s: &ClusterSituation) -> Option<Request> {
         (None, None) if accepted(s).is_some() => Progress::Works,
         (None, None) => Progress::Blocked("the member of an earlier attempt is not gone".to_owned()),
     };
-    // An earlier release has begun this restore without a record.
+    // Beside a restore that is under way, a request without a record counts from now.
     let made = request.made.filter(|_| active.is_none() || recorded.restore_request.is_some());
     Some(expiry::record(s, recorded.restore_request.as_ref(), &request.id, made, progress))
 }

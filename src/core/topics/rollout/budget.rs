@@ -49,7 +49,7 @@ fn snapshot_count_for(b: &Blueprint) -> Option<u64> {
 /// The derived settings of a cluster that has not formed.
 pub(crate) fn of_new_cluster(s: &ClusterSituation) -> Derived {
     let (spec, had) = (&s.cluster.blueprint, s.cluster.recorded.derived);
-    // Another operator, or an earlier build, has begun the cluster with other settings.
+    // The cluster was begun without derived settings, as by another operator.
     if s.target().is_some() && had.snapshot_count.is_none() {
         return had;
     }
@@ -97,7 +97,7 @@ pub(crate) fn derived(s: &ClusterSituation, next: &Blueprint, shrunk: bool) -> D
     } else if data.is_some_and(|data| is_near(data, quota)) {
         let smallest = s.staying().map(|m| m.member.blueprint.size.min(next_volume(m))).min().flatten();
         let size = smallest.min(next.size);
-        // Earlier releases left room for etcd's default WAL on small volumes too. An upgrade must restart no member.
+        // A small volume whose quota leaves room for etcd's default WAL keeps that quota, because only a shorter WAL would raise it.
         let is_as_derived =
             |size: u64| size < disk::ROOMY_VOLUME && quota == disk::held(size, disk::DEFAULT_WAL);
         quota_for(size, next).filter(|higher| *higher > quota && !size.is_some_and(is_as_derived))
@@ -146,16 +146,16 @@ fn of_new_pods<'a>(s: &'a ClusterSituation, blueprint: &'a Blueprint) -> Cow<'a,
     s.rollback().map_or(Cow::Borrowed(blueprint), |_| s.cluster.recorded.unless_paused(blueprint))
 }
 
-/// The count that members on small volumes have, while nothing else restarts them. Earlier releases derived a higher one.
+/// The count that members on small volumes have, if it fits beside etcd's default WAL and nothing else restarts them.
 fn count_at_rest(s: &ClusterSituation, next: &Blueprint) -> Option<u64> {
     let inputs = |b: &Blueprint| (b.size, b.quota, b.wal, b.max_request, b.version);
     let target =
         Some(of_new_pods(s, s.target()?)).filter(|has| inputs(has) == inputs(next) && has.pod == next.pod)?;
     let size = next.size.filter(|size| *size < disk::ROOMY_VOLUME)?;
-    // A count above theirs was only held back until all voters serve.
-    let theirs =
+    // A higher count was only held back until all voters serve.
+    let fits =
         disk::snapshot_count_for(size, next.quota, next.wal.unwrap_or(disk::DEFAULT_WAL), next.max_request);
-    target.snapshot_count.filter(|count| *count <= theirs)
+    target.snapshot_count.filter(|count| *count <= fits)
 }
 
 /// The highest quota that a member has or runs with.

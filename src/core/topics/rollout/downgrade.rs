@@ -133,7 +133,7 @@ fn must_cancel(s: &ClusterSituation) -> bool {
     if let Some(joiner) = s.staying().find(is_new) {
         // 3.5 does not report a downgrade, so the new member's crash may be the only sign.
         let kept_out = |pod: &PodView| match &pod.trouble {
-            Some(PodFailure::CrashLooping(message)) => is_incompatible(message),
+            Some(PodFailure::CrashLooping(exit)) => is_incompatible(&exit.message),
             _ => false,
         };
         return enabled.next().is_some() || (s.serving() > 0 && joiner.pod.present().is_some_and(kept_out));

@@ -20,8 +20,7 @@ use crate::{
 
 /// Whether a member that mounts `has` must be restarted to mount `wants`. Members of the Go operator mount the spec's
 /// Secret directly, and the first copy has the same content, so they need no restart. A target without certificates was
-/// written by the Go operator, or pruned by CRDs older than this operator. Only a member in a TLS transition follows
-/// such a target.
+/// written by the Go operator. Only a member in a TLS transition follows such a target.
 pub(crate) fn certificates_differ(s: &ClusterSituation, has: &MemberTls, wants: &MemberTls) -> bool {
     let same = |port: &Port| {
         let (has, wants) = (has.port(*port), wants.port(*port));

@@ -54,7 +54,6 @@ impl<'a> Input<'a> {
         let (s, phase) = (self.s, self.phase);
         let members: Vec<Member> = self.entries.iter().map(|e| Member { held: held(e), ..e.seen }).collect();
         let is_only_metadata = phase == Phase::FirstAttempt && !health::is_on_trial(s);
-        // An earlier release has recorded no retry. Its members stay as it would have left them.
         let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
         // The member that got the request may have left since.
         let is_requested = phase == Phase::Retry

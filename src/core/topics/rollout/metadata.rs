@@ -17,7 +17,7 @@ pub(super) fn differ(one: &Blueprint, other: &Blueprint) -> bool {
 
 /// Whether the rollout is paused for a failure that labels and annotations may have caused.
 pub(super) fn is_blamed(s: &ClusterSituation) -> bool {
-    s.rollback().is_some_and(|(_, pause)| pause.revision == Some(s.cluster.revision(true)))
+    s.rollback().is_some_and(|(_, pause)| pause.revision == s.cluster.revision(true))
 }
 
 /// Whether a voter is healthy in a Pod that was created with the target's labels and annotations, and these settings.

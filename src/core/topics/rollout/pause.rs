@@ -59,7 +59,7 @@ fn begin(s: &ClusterSituation, m: &MemberFacts, why: &str) -> Rollback {
     let blames_metadata = metadata::may_be_cause(m) || metadata::was_blamed(s);
     Rollback {
         generation: s.cluster.generation,
-        revision: Some(s.cluster.revision(blames_metadata)),
+        revision: s.cluster.revision(blames_metadata),
         keeps_metadata: !blames_metadata,
         restart: s.cluster.restart.clone(),
         member: m.member.name.clone(),
@@ -69,7 +69,7 @@ fn begin(s: &ClusterSituation, m: &MemberFacts, why: &str) -> Rollback {
 
 fn swap_metadata(s: &ClusterSituation, pause: Rollback) -> Rollback {
     match pause.keeps_metadata {
-        true => Rollback { keeps_metadata: false, revision: Some(s.cluster.revision(true)), ..pause },
+        true => Rollback { keeps_metadata: false, revision: s.cluster.revision(true), ..pause },
         false => Rollback { keeps_metadata: true, ..pause },
     }
 }
@@ -85,7 +85,7 @@ fn requested(s: &ClusterSituation, good: &LastGood) -> Option<Retry> {
         generation: s.cluster.generation,
         attempts: 0,
         after: whole_seconds(s.now),
-        crashed: Some(false),
+        crashed: false,
         awaits: None,
         node_wait: good.retry.and_then(|retry| retry.node_wait),
     })
@@ -105,10 +105,10 @@ fn after_failure(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -
         }
     };
     let crashed = rollback::crashed_with_target(s).next().is_some()
-        || before.is_some_and(|retry| retry.crashed == Some(true));
+        || before.is_some_and(|retry| retry.crashed);
     let awaits = awaits(m, before.and_then(|retry| retry.awaits));
     let node_wait = before.and_then(|retry| retry.node_wait).filter(|_| may_be_own_fault(s, m));
-    Retry { generation, attempts, after, crashed: Some(crashed), awaits: Some(awaits), node_wait }
+    Retry { generation, attempts, after, crashed, awaits: Some(awaits), node_wait }
 }
 
 /// Whether the failure may be this member's own, so that the next Pod with the target still gets the time for a node.

@@ -1,6 +1,6 @@
 //! The settings that fit a member to its volume when its Pod is created. They are in no spec, so they restart no member.
 //!
-//! A cluster from an earlier release or another operator may have etcd's default quota on volumes that do not hold it. Each
+//! A cluster that has derived no quota may have etcd's default quota on volumes that do not hold it. Each
 //! new Pod gets the quota that its volume holds, if the data fits.
 
 use super::budget::{is_near, is_unset, next_volume};

@@ -42,7 +42,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     // Members keep the target during a pause, and may crash with it later.
     if let Some(retry) = &mut good.retry {
         for MemberFacts { member, .. } in crashed_with_target(s) {
-            retry.crashed = Some(true);
+            retry.crashed = true;
             // The retry has cost this member, even if another one has ended it.
             if retry.attempts > 0 && good.rollback.as_ref().is_some_and(|pause| pause.member != member.name) {
                 retry.awaits = Some(Awaits::Request);
@@ -52,7 +52,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     // The backoff belongs to one revision.
     let is_edited = good.retry.is_some_and(|retry| retry.generation != s.cluster.generation);
     // New labels and annotations are no cure for a crash.
-    let has_crashed = good.retry.is_some_and(|retry| retry.crashed == Some(true));
+    let has_crashed = good.retry.is_some_and(|retry| retry.crashed);
     let is_other = if has_crashed { target.differs_reversibly(next) } else { differ(target, next) };
     if good.rollback.is_none() && is_edited && is_other {
         (good.retry, good.resumed) = (None, None);
@@ -92,7 +92,7 @@ pub(super) fn crashed_with_target(s: &ClusterSituation) -> impl Iterator<Item = 
 /// Whether the last good revision has become the spec, as when only the minor has changed and must stay.
 pub(super) fn is_the_spec(s: &ClusterSituation, good: &LastGood) -> bool {
     let (good, spec) = (&good.blueprint, &s.cluster.blueprint);
-    // An earlier release has recorded the last good revision as the target of each pause.
+    // The recorded target may be behind the spec.
     (&good.pod, &good.metadata) == (&spec.pod, &spec.metadata)
         && s.target().is_some_and(|target| !differ(target, good) && is_spec(s, target))
 }

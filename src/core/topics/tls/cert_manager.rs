@@ -31,24 +31,25 @@ pub(crate) fn obstacle(s: &ClusterSituation) -> Option<ReasonMessage> {
 }
 
 fn secret_taken(s: &ClusterSituation) -> Option<ReasonMessage> {
-    let object = certificate_in(s, ObjectState::SecretTaken)?;
-    let name = object.trim_start_matches("Certificate ");
+    let name = certificate_in(s, ObjectState::SecretTaken)?;
     let message = format!(
-        "Secret {name}-tls exists and was not issued for {object}. The operator does not create the Certificate, because cert-manager would overwrite the Secret. If another application uses the Secret, rename the Secret or this cluster. To have it overwritten and renewed, run `kubectl annotate secret {name}-tls --overwrite cert-manager.io/certificate-name={name}`"
+        "Secret {name}-tls exists and was not issued for Certificate {name}. The operator does not create the Certificate, because cert-manager would overwrite the Secret. If another application uses the Secret, rename the Secret or this cluster. To have it overwritten and renewed, run `kubectl annotate secret {name}-tls --overwrite cert-manager.io/certificate-name={name}`"
     );
     Some((Reason::ForeignObject, message))
 }
 
 fn not_installed(s: &ClusterSituation) -> Option<ReasonMessage> {
-    let object = certificate_in(s, ObjectState::NotInstalled)?;
+    let name = certificate_in(s, ObjectState::NotInstalled)?;
     let message = format!(
-        "{object} cannot be created: the API server does not serve certificates.cert-manager.io. Install cert-manager. Reconciliation then resumes"
+        "Certificate {name} cannot be created: the API server does not serve certificates.cert-manager.io. Install cert-manager. Reconciliation then resumes"
     );
     Some((Reason::CertManagerNotInstalled, message))
 }
 
-/// The kind and name of the first Certificate in this state.
+/// The name of the first Certificate in this state.
 fn certificate_in(s: &ClusterSituation, state: ObjectState) -> Option<String> {
-    let object = Owned::CERTIFICATES.iter().find(|object| s.objects.get(*object) == Some(&state))?;
-    Some(object.of(&s.cluster.name))
+    s.objects.iter().find_map(|(object, has)| match object {
+        Owned::Certificate(kind) if *has == state => Some(kind.name(&s.cluster.name)),
+        _ => None,
+    })
 }

@@ -37,7 +37,7 @@ pub(crate) fn record(s: &ClusterSituation) -> Vec<ClientCa> {
     });
     let in_use = view.copies.values().flatten().filter(|copy| moving || *copy == current);
     let trusted: BTreeSet<&Ca> = in_use.flat_map(|copy| &copy.trusts).chain(&source.trusts).collect();
-    // An earlier release recorded nothing, and kept all former CAs until the former server certificate expired.
+    // Without a record, as after an adoption, all former CAs stay until the former server certificate expires.
     let former_servers =
         view.copies.values().flatten().filter(|copy| copy.signed_by.is_disjoint(&source.trusts));
     let unrecorded = former_servers.map(|copy| copy.until).max().filter(|_| recorded.is_empty());

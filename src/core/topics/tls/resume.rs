@@ -15,7 +15,7 @@ use crate::{
 /// Waits for the certificates, and for the status that records them.
 pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
     let recorded = &s.target().filter(|_| pause::is_stopped(s))?.tls;
-    // CRDs that are older than this operator prune a target's TLS settings, so no status would end the wait.
+    // For a target without TLS, `lacks_protection` alone decides.
     let is_outdated = s.followed().is_some()
         && *recorded != MemberTls::default()
         && rotation::mounts(s).is_some_and(|next| drift::certificates_differ(s, recorded, &next));

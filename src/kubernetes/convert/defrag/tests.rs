@@ -96,3 +96,11 @@ fn progress_comes_back_as_it_was_written_and_times_stay() {
     assert_eq!((written.members[0].reclaimed_bytes, written.members[2].reclaimed_bytes), (Some(5), None));
     assert!(conditions::is_true(&written.conditions, conditions::READY));
 }
+
+#[test]
+fn only_the_annotation_of_the_plugin_forces_a_defragmentation() {
+    let mut defrag = defrag(json!({"clusterRef": {"name": "db"}}), Value::Null);
+    assert!(!view(&defrag).is_forced);
+    defrag.annotations_mut().insert(labels::FORCE_DEFRAG.to_owned(), "true".to_owned());
+    assert!(view(&defrag).is_forced);
+}

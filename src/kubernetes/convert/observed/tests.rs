@@ -5,6 +5,7 @@ use etcd_operator_core::{
     time::Time,
     view::{JoinInstruction, PodFailure},
 };
+use etcd_operator_task::{Outcome, Restored};
 use serde_json::{Value, json};
 
 use super::*;
@@ -531,12 +532,11 @@ fn a_pod_with_a_label_that_the_spec_has_no_more_is_untidy_and_one_without_a_note
 #[test]
 fn an_etcd_that_cannot_read_an_entry_of_another_version_is_known_by_its_stack() {
     let text = "}, {0x331b2d6c6980, 0x2, 0x2})\n\tgo.uber.org/zap@v1.27.1/logger.go:285 +0x4b\npanic({0xf38860?, 0x331b2d5c03b0?})\n\truntime/panic.go:860 +0x13a\ngo.etcd.io/etcd/pkg/v3/pbutil.MustUnmarshalMessage({0x11dab20?, 0x331b2d6e6640?})\n\tgo.etcd.io/etcd/pkg/v3@v3.7.3/pbutil/pbutil.go:63 +0x94\ngo.etcd.io/etcd/server/v3/etcdserver/apply.Apply(0x331b2d844580, 0x0)\n\tgo.etcd.io/etcd/server/v3@v3.7.3/etcdserver/apply/apply.go:29 +0x8c";
-    let message = termination_message(Some(text));
-    assert!(message.contains("Set version back"), "{message}");
-    let cause = etcd_operator_core::termination_message::cause(&message);
-    assert_eq!(cause, etcd_operator_core::termination_message::Cause::Configuration);
+    let exit = termination_message(Some(text));
+    assert!(exit.message.contains("Set version back"), "{exit:?}");
+    assert_eq!(exit.cause, Cause::Configuration);
     let other = text.replace("etcdserver/apply.Apply(", "storage/wal.ReadAll(");
-    assert_eq!(termination_message(Some(&other)), "etcd exited. See its log");
+    assert_eq!(termination_message(Some(&other)), "etcd exited. See its log".into());
 }
 
 #[test]
@@ -567,7 +567,9 @@ fn a_snapshot_is_being_restored_only_while_something_runs() {
     assert_eq!((done.restore, done.ended), (Some(Restore::Done(None)), true));
     let failed = restoring("Running", ended.clone(), json!({"terminated": {"exitCode": 1}}));
     assert_eq!((failed.restore, failed.ended), (Some(Restore::Waiting), false));
-    let message = etcd_operator_core::termination_message::of_restore("a.db is restored", 4_096);
+    let restored =
+        Restored { message: "a.db is restored".into(), database_bytes: Some(4_096), has_older_users: false };
+    let message = serde_json::to_string(&Outcome::Restored(restored)).unwrap();
     let sized = json!({"terminated": {"exitCode": 0, "message": message}});
     assert_eq!(restoring("Succeeded", ended, sized).restore, Some(Restore::Done(Some(4_096))));
 }

@@ -34,6 +34,7 @@ fn said(verdict: ConditionStatus, reason: Reason, message: &str) -> Condition {
 fn report(object: &EtcdCluster) -> Report {
     Report {
         lasting: None,
+        cause: None,
         record: ClusterRecord {
             cluster_id: Some(ClusterId(0xab)),
             target: Some(target_of(object)),
@@ -249,15 +250,6 @@ fn a_cluster_is_ready_only_with_an_endpoint_unless_it_is_scaled_to_zero() {
 }
 
 #[test]
-fn a_crd_that_prunes_the_observed_generation_causes_no_further_write() {
-    let mut object = member_object();
-    let written = member(&object, &facts(&object, full_record()), None, Time(0));
-    assert_eq!(written.observed_generation, Some(2));
-    object.status = Some(EtcdMemberStatus { observed_generation: None, ..written });
-    assert_eq!(Some(member(&object, &facts(&object, full_record()), None, Time(9_000))), object.status);
-}
-
-#[test]
 fn a_new_generation_is_worth_a_write_only_for_a_member_that_is_ready() {
     for (ready, observed) in [(true, 3), (false, 2)] {
         let mut object = member_object();
@@ -434,12 +426,13 @@ fn the_removal_of_mtls_and_its_acknowledgement_outlive_the_operator_process() {
 }
 
 #[test]
-fn a_field_that_an_older_crd_prunes_is_named() {
-    let mut stored = object();
-    stored.status = Some(cluster(&stored, &report(&stored), Time(0)));
-    assert_eq!(pruned(&json!({"leader": "db-x7k2p", "lastGood": null}), &stored), None);
-    let message = pruned(&json!({"leader": "db-x7k2p", "derivedSnapshotCount": 170}), &stored).unwrap();
-    assert!(message.contains("status.derivedSnapshotCount"), "{message}");
-    let message = pruned(&json!({"observed": {"version": "3.6.16", "tls": {}}}), &stored).unwrap();
-    assert!(message.contains("status.observed.tls"), "{message}");
+fn the_problem_is_the_cause_behind_a_condition_for_as_long_as_that_condition_is_kept() {
+    let mut object = object();
+    let mut report = Report { cause: Some(Reason::PeerUnreachable), ..report(&object) };
+    object.status = Some(cluster(&object, &report, Time(0)));
+    assert_eq!(object.status_or_default().problem.as_deref(), Some("PeerUnreachable"));
+    report.cause = None;
+    assert_eq!(cluster(&object, &report, Time(0)).problem.as_deref(), Some("MembersUnhealthy"));
+    report.degraded = said(ConditionStatus::Unknown, Reason::NotKnownYet, "");
+    assert_eq!(cluster(&object, &report, Time(0)).problem.as_deref(), Some("PeerUnreachable"));
 }

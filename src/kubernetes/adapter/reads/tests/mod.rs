@@ -7,6 +7,7 @@ mod eviction;
 mod go_takeover;
 mod looks_settled;
 mod outdated;
+mod outdated_crds;
 mod restore_in_place;
 mod stored;
 mod subscribe;

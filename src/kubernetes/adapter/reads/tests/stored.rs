@@ -164,7 +164,7 @@ fn a_rollback_stays_in_force() {
     ] {
         let good = recorded(sample).last_good.unwrap();
         assert_eq!(good.retry.is_some(), has_retry, "{sample}");
-        assert_eq!(good.rollback.unwrap().revision.is_some(), has_revision, "{sample}");
+        assert_eq!(!good.rollback.unwrap().revision.is_empty(), has_revision, "{sample}");
         let mut world = open(sample);
         assert_eq!((disruptions(&mut world), progressing(&world)), (vec![], "RolledBack".into()), "{sample}");
     }
