@@ -12,16 +12,17 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("core", &[]),
     ("decisions", &["core"]),
     ("failpoints", &[]),
-    ("api", &["core"]),
+    ("task", &[]),
+    ("api", &["core", "task"]),
     ("pki", &[]),
     ("etcd", &["core", "pki", "failpoints"]),
-    ("kubernetes", &["core", "api", "pki", "failpoints"]),
-    ("backup", &["core", "etcd", "pki"]),
+    ("kubernetes", &["core", "task", "api", "pki", "failpoints"]),
+    ("backup", &["core", "task", "etcd", "pki"]),
     ("actors", &["core", "etcd", "kubernetes"]),
-    ("kubectl", &["backup", "core", "api", "etcd", "kubernetes"]),
-    ("migrate", &["core", "api", "pki", "etcd", "kubernetes", "kubectl"]),
+    ("kubectl", &["backup", "core", "task", "api", "etcd", "kubernetes"]),
+    ("migrate", &["core", "task", "api", "pki", "etcd", "kubernetes", "kubectl"]),
     ("testbed", &[]),
-    ("test-support", &[]),
+    ("test-support", &["task"]),
     ("workspace-hack", &[]),
     (
         "e2e",
@@ -36,6 +37,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "kubernetes",
             "migrate",
             "pki",
+            "task",
             "test-support",
             "testbed",
         ],
@@ -44,7 +46,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("fleet", &["api", "testbed"]),
     ("reconciles", &["core", "pki", "etcd", "kubernetes", "actors"]),
     // The root package: the operator, and the tests of the whole checkout.
-    ("", &["core", "api", "pki", "etcd", "kubernetes", "actors", "failpoints", "kubectl", "migrate"]),
+    ("", &["core", "task", "api", "pki", "etcd", "kubernetes", "actors", "failpoints", "kubectl", "migrate"]),
 ];
 
 /// Crates that only one layer may use, so that there is one place to look when they change. Tests may use
@@ -54,7 +56,7 @@ const ONLY: &[(&str, &[&str], &str)] = &[
     // The bench of fleets answers as etcd, and asks none.
     ("etcd-client", &["etcd", "fleet"], "its pitfalls are known in one crate"),
     ("tonic", &["etcd", "fleet"], "etcd's errors are classified where they arrive"),
-    ("jiff", &["backup"], "the others use k8s_openapi::jiff"),
+    ("jiff", &["backup", "task"], "the others use k8s_openapi::jiff"),
     ("object_store", &["backup"], "the operator itself needs no HTTP client for object stores"),
     (
         "kube",

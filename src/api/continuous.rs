@@ -1,6 +1,4 @@
-//! The continuous backup of an EtcdSnapshotSchedule: its settings, its status, and what its recorder reports.
-
-use std::collections::BTreeMap;
+//! The continuous backup of an EtcdSnapshotSchedule: its settings and its status.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
@@ -50,35 +48,4 @@ pub struct RestorableWindow {
 
     /// The highest revision.
     pub to_revision: i64,
-}
-
-/// A recorder's answer to `GET /status`.
-#[derive(Deserialize, Clone, Debug, PartialEq)]
-#[serde(rename_all = "camelCase")]
-pub struct RecorderReport {
-    /// The revisions in the store, whether or not a snapshot precedes them. The recorder adds to the last entry.
-    pub recorded: Vec<RestorableWindow>,
-    /// How long ago the cluster was last known to have no other writes than those.
-    pub lag_milliseconds: u64,
-    /// Whether that is longer than the recorder's interval explains.
-    #[serde(default)]
-    pub behind: bool,
-    /// The revision of users and roles. 0 without authentication.
-    pub auth_revision: u64,
-    /// Why it cannot read from etcd or write to the store.
-    pub problem: Option<String>,
-    /// The schedule's snapshots in the store. None until they are listed.
-    pub listing: Option<SnapshotListing>,
-}
-
-/// The snapshots of a schedule that its recorder has found in the store.
-#[derive(Deserialize, Clone, Debug, PartialEq)]
-#[serde(rename_all = "camelCase")]
-pub struct SnapshotListing {
-    /// When the listing began.
-    pub at: Time,
-    /// The size of each file that has an entry in the catalog, by its name.
-    pub files: BTreeMap<String, u64>,
-    /// Names that sort before this one are left out. Empty if none is.
-    pub from: String,
 }

@@ -74,7 +74,7 @@ pub use cluster_status::{
     RefusedRecovery, RejectedCertificate, RequestStatus, RetryAwaits, RetryStatus, RollbackStatus,
     StalePodStatus, TlsPass, TlsRepair, VolumeReplacementStatus, VoterMoveStatus,
 };
-pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow, SnapshotListing};
+pub use continuous::{ContinuousBackup, ContinuousStatus, RestorableWindow};
 pub use crd::{CrdError, crd_file_name, crds};
 pub use defrag::{
     DefragOutcome, DefragPhase, DefragRule, EtcdDefrag, EtcdDefragSpec, EtcdDefragStatus, MemberDefragStatus,
@@ -101,11 +101,10 @@ pub use options::{
 pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
 pub use printable::printable;
 pub use quantity::{bytes, canonical, thousandths};
-pub use recorded_spec::ClientTlsMode;
+pub use etcd_operator_task::ClientTlsMode;
 pub use restore_in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
 pub use snapshot::{
     EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, KeyChanges, SnapshotArtifact, SnapshotPhase,
-    SnapshotReport,
 };
 pub use snapshot_schedule::{
     EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SampleRestore,

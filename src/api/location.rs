@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use etcd_operator_core::kinds::snapshot::file_name;
+use etcd_operator_task::{Azure, Gcs, Packing, S3, Store, Trust, Volume, variables};
 use k8s_openapi::{api::core::v1::LocalObjectReference, apimachinery::pkg::apis::meta::v1::Time};
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -146,24 +147,24 @@ impl SnapshotLocation {
         let optional = |variable, key| Credential { variable, key, optional: true };
         let (secret, all) = if let Some(s3) = &self.s3 {
             let all = vec![
-                required("AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY_ID"),
-                required("AWS_SECRET_ACCESS_KEY", "AWS_SECRET_ACCESS_KEY"),
-                optional("AWS_SESSION_TOKEN", "AWS_SESSION_TOKEN"),
-                optional("S3_CA", "ca.crt"),
+                required(variables::AWS_KEY_ID, "AWS_ACCESS_KEY_ID"),
+                required(variables::AWS_SECRET_KEY, "AWS_SECRET_ACCESS_KEY"),
+                optional(variables::AWS_SESSION_TOKEN, "AWS_SESSION_TOKEN"),
+                optional(variables::STORE_CA, "ca.crt"),
             ];
             (&s3.credentials_secret_ref, all)
         } else if let Some(azure) = &self.azure {
             let all = vec![
-                optional("AZURE_STORAGE_KEY", "AZURE_STORAGE_KEY"),
-                optional("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_TOKEN"),
-                optional("STORE_CA", "ca.crt"),
+                optional(variables::AZURE_KEY, "AZURE_STORAGE_KEY"),
+                optional(variables::AZURE_TOKEN, "AZURE_STORAGE_SAS_TOKEN"),
+                optional(variables::STORE_CA, "ca.crt"),
             ];
             (azure.credentials_secret_ref.as_ref()?, all)
         } else {
             let all = vec![
-                required("GOOGLE_SERVICE_ACCOUNT_KEY", "credentials.json"),
-                optional("STORAGE_EMULATOR_HOST", "endpoint"),
-                optional("STORE_CA", "ca.crt"),
+                required(variables::GCS_KEY, "credentials.json"),
+                optional(variables::GCS_ENDPOINT, "endpoint"),
+                optional(variables::STORE_CA, "ca.crt"),
             ];
             (self.gcs.as_ref()?.credentials_secret_ref.as_ref()?, all)
         };
@@ -190,41 +191,29 @@ impl SnapshotLocation {
         file_name(name, self.compression == Some(Compression::Zstd), self.encryption.is_some())
     }
 
-    /// The variables that tell the agent of this location, without credentials and mounts.
+    /// This location for the agent, with a PVC at `mount`. The caller adds the CA of [`Self::ca`], and a workload identity.
     #[must_use]
-    pub fn variables(&self) -> Vec<(&'static str, String)> {
-        let text = |value: &Option<String>| value.clone().unwrap_or_default();
-        let (kind, mut all) = if let Some(s3) = &self.s3 {
-            let mut all = vec![
-                ("S3_ENDPOINT", s3.endpoint.clone()),
-                ("S3_BUCKET", s3.bucket.clone()),
-                ("S3_KEY", text(&s3.key)),
-                ("S3_REGION", text(&s3.region)),
-                ("S3_FORCE_PATH_STYLE", s3.force_path_style.to_string()),
-            ];
-            if s3.insecure_skip_tls_verify {
-                all.push(("S3_INSECURE_SKIP_TLS_VERIFY", "true".to_owned()));
-            }
-            ("s3", all)
-        } else if let Some(azure) = &self.azure {
-            let all = vec![
-                ("AZURE_ACCOUNT", azure.account.clone()),
-                ("AZURE_CONTAINER", azure.container.clone()),
-                ("AZURE_ENDPOINT", text(&azure.endpoint)),
-                ("OBJECT_KEY", text(&azure.key)),
-            ];
-            ("azure", all)
-        } else if let Some(gcs) = &self.gcs {
-            ("gcs", vec![("GCS_BUCKET", gcs.bucket.clone()), ("OBJECT_KEY", text(&gcs.key))])
+    pub fn store(&self, mount: &str) -> Store {
+        let Self { s3, azure, gcs, pvc, .. } = self.clone();
+        if let Some(s3) = s3 {
+            let S3SnapshotLocation { endpoint, bucket, key, region, force_path_style, .. } = s3;
+            let trust = if s3.insecure_skip_tls_verify { Trust::AnyCertificate } else { Trust::Usual };
+            Store::S3(S3 { endpoint, bucket, key: key.unwrap_or_default(), region, force_path_style, trust })
+        } else if let Some(azure) = azure {
+            let AzureSnapshotLocation { account, container, key, endpoint, .. } = *azure;
+            Store::Azure(Azure { account, container, endpoint, key: key.unwrap_or_default() })
+        } else if let Some(gcs) = gcs {
+            Store::Gcs(Gcs { bucket: gcs.bucket, key: gcs.key.unwrap_or_default(), has_workload_identity: false })
         } else {
-            ("pvc", self.pvc.iter().map(|pvc| ("PVC_SUBPATH", text(&pvc.sub_path))).collect())
-        };
-        // An older agent refuses such a kind. It would ignore the recipients, and store the data in clear.
-        let age = if self.encryption.is_some() { "+age" } else { "" };
-        all.push(("SNAPSHOT_DEST_KIND", format!("{kind}{age}")));
-        all.extend(self.encryption.iter().map(|age| ("AGE_RECIPIENTS", age.recipients.join("\n"))));
-        all.extend((self.compression == Some(Compression::Zstd)).then(|| ("COMPRESSION", "zstd".to_owned())));
-        all
+            Store::Volume(Volume { mount: mount.into(), path: pvc.and_then(|pvc| pvc.sub_path).unwrap_or_default() })
+        }
+    }
+
+    /// How new files are packed.
+    #[must_use]
+    pub fn packing(&self) -> Packing {
+        let keys = |age: &Encryption| age.recipients.iter().flat_map(|key| key.split_whitespace()).map(str::to_owned).collect();
+        Packing { compressed: self.compression == Some(Compression::Zstd), recipients: self.encryption.as_deref().map(keys) }
     }
 }
 

@@ -16,8 +16,6 @@ pub const CONTAINER: &str = "etcd";
 pub const RESTORE_CONTAINER: &str = "restore";
 /// The init container that installs the agent binary for the restore container.
 pub const INSTALL_CONTAINER: &str = "install-tools";
-/// The init container in which earlier releases raised the revision in a recovery.
-pub const REVISION_CONTAINER: &str = "raise-revision";
 /// The init container after which the kubelet publishes the IP of a member's Pod.
 pub const PUBLISH_CONTAINER: &str = "publish-ip";
 /// The init container in which the Pod of a waiting member waits.
@@ -42,7 +40,7 @@ pub const SUFFIX_LEN: usize = 5;
 /// Whether the operator creates this container. Any other is injected.
 #[must_use]
 pub fn is_own_container(name: &str) -> bool {
-    let init = [INSTALL_CONTAINER, PUBLISH_CONTAINER, RESTORE_CONTAINER, REVISION_CONTAINER, WAIT_CONTAINER];
+    let init = [INSTALL_CONTAINER, PUBLISH_CONTAINER, RESTORE_CONTAINER, WAIT_CONTAINER];
     [CONTAINER, SNAPSHOT_CONTAINER].contains(&name) || init.contains(&name)
 }
 

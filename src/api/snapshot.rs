@@ -69,7 +69,7 @@ pub enum SnapshotPhase {
 }
 
 /// The stored snapshot.
-#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotArtifact {
     /// URI of the file, such as s3://bucket/key.db.
@@ -156,19 +156,6 @@ pub struct KeyChanges {
     pub terminating: i64,
     /// The cluster's revision before the first write. Restoring the prefix to it undoes the restore.
     pub revision_before: i64,
-}
-
-/// The termination message of the snapshot agent. The kubelet copies it into the Pod's status, so it outlives the log.
-#[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
-#[serde(rename_all = "camelCase")]
-#[expect(clippy::large_enum_variant, reason = "a Pod writes one report")]
-pub enum SnapshotReport {
-    /// The snapshot is stored and verified.
-    Stored(SnapshotArtifact),
-    /// The attempt failed with this message. Another attempt may succeed.
-    Failed(String),
-    /// The attempt failed with this message, and every other attempt would fail too.
-    Refused(String),
 }
 
 /// Status of a snapshot, or of the restore of a prefix.

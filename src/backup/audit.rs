@@ -60,7 +60,7 @@ pub struct Audit {
 /// # Errors
 /// If the store cannot be read. A missing or damaged file is no error.
 pub async fn audit(catalog: &Catalog, settings: &Settings, progress: Progress) -> Result<Audit, Failure> {
-    let has_keys = settings.optional("AGE_IDENTITIES").is_some();
+    let has_keys = settings.private_keys.is_some();
     let mut auditor = Auditor { catalog, settings, has_keys, found: Audit::default() };
     auditor.found.problems = catalog.problems();
     (progress.step)("comparing the catalog with the files".to_owned());
@@ -101,7 +101,7 @@ impl Auditor<'_> {
         let folder = &*self.catalog.folder;
         let (listed, entries) = futures::try_join!(folder.list(""), entry::files(folder))?;
         let present: BTreeSet<&str> = listed.iter().map(|file| file.path.as_str()).collect();
-        let wanted = self.settings.trimmed("RESTORE_CLUSTER");
+        let wanted = self.settings.wanted_cluster();
         for file in entries.iter().filter(|file| !file.starts_with('.') && !present.contains(file.as_str())) {
             let is_other = |entry: Entry, wanted: &str| {
                 entry.cluster.is_some_and(|cluster| !is_named(&cluster, wanted))
@@ -259,8 +259,8 @@ mod tests {
             concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/stored/809b855/backups/whole.db");
         let names = ["db-20270101-0100.db", "db-20270101-0200.db", "db-20270101-0300.db"];
         for (deleted, problems) in [(&names[..1], 0), (&names[..2], 0), (&names[1..2], 1), (&names[..], 3)] {
-            let (folder, mut settings) = (tempfile::tempdir().unwrap(), Settings::default());
-            settings.set("PVC_MOUNT_PATH", folder.path());
+            let folder = tempfile::tempdir().unwrap();
+            let settings = Settings::of_directory(folder.path());
             for name in names {
                 fs::copy(sample, folder.path().join(name)).unwrap();
             }

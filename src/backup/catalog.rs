@@ -163,7 +163,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Reads the folder that `settings` name, and lists every segment. With `RESTORE_CLUSTER`, only the backups of that cluster count.
+    /// Reads the folder that `settings` name, and lists every segment.
     ///
     /// # Errors
     /// If the folder or one of its files cannot be read.
@@ -204,7 +204,7 @@ impl Catalog {
         snapshots.sort_by(|a, b| a.file.cmp(&b.file));
         sort_snapshots(&mut snapshots, time::now(), |found| (found.base(), found.stored));
         let chains = Chains::read(&*folder, &chains::names(&*folder).await?, checked).await?;
-        let wanted = settings.trimmed("RESTORE_CLUSTER");
+        let wanted = settings.wanted_cluster();
         let mut catalog = Self {
             folder,
             snapshots,

@@ -4,32 +4,40 @@ use std::path::Path;
 
 use etcd_operator_core::etcd::{Alarm, EtcdFailure};
 use etcd_operator_etcd::ClusterAccess;
+use etcd_operator_task::variables;
 
-use crate::{failure::Failure, local_etcd, settings::optional};
+use crate::{
+    environment::Environment,
+    failure::Failure,
+    local_etcd::{self, LocalEtcd},
+};
 
 /// The root passwords that the operator would try: its stored copy, the one that it is changing to, and the spec's.
-const PASSWORDS: [&str; 3] = ["ETCD_PASSWORD", "ETCD_NEXT_PASSWORD", "ETCD_SPEC_PASSWORD"];
+const PASSWORDS: [&str; 3] = [variables::PASSWORD, variables::NEXT_PASSWORD, variables::SPEC_PASSWORD];
 
-/// Fails unless etcd becomes ready on `data`, accepts the operator's login, and has room for writes. `data` is unusable
-/// afterwards.
-pub(crate) async fn dry_run(data: &Path, uri: &str, has_auth: bool) -> Result<(), Failure> {
-    let port = local_etcd::free_port()?;
-    local_etcd::start_and_check(data, port, uri, check(format!("http://127.0.0.1:{port}"), uri, has_auth))
-        .await
+/// The users that the operator would try on data with or without authentication.
+pub(crate) fn list_users(environment: &Environment, has_auth: bool) -> Vec<Option<(String, String)>> {
+    let passwords = PASSWORDS.into_iter().filter_map(|name| environment.get(name));
+    if has_auth { passwords.map(|password| Some(("root".to_owned(), password))).collect() } else { vec![None] }
 }
 
-async fn check(url: String, uri: &str, has_auth: bool) -> Result<(), Failure> {
+/// Fails unless etcd becomes ready on `data`, accepts one of the users, and has room for writes. `data` is unusable afterwards.
+pub(crate) async fn dry_run(etcd: &LocalEtcd, data: &Path, uri: &str, users: Vec<Option<(String, String)>>, quota: u64) -> Result<(), Failure> {
+    let port = local_etcd::free_port()?;
+    let check = check(format!("http://127.0.0.1:{port}"), uri, users, quota);
+    local_etcd::start_and_check(etcd, data, port, uri, check).await
+}
+
+async fn check(url: String, uri: &str, users: Vec<Option<(String, String)>>, quota: u64) -> Result<(), Failure> {
     let failed = |failure| {
         Failure::Transient(format!("etcd starts on the data of {uri}, but fails a check: {failure}"))
     };
-    let root = PASSWORDS.into_iter().filter_map(optional).map(|password| Some(("root".to_owned(), password)));
-    for user in if has_auth { root.collect() } else { vec![None] } {
+    for user in users {
         let access = ClusterAccess { urls: Vec::new(), cluster_id: None, tls: None, user };
         let status = match access.status(&url).await {
             Err(EtcdFailure::Auth(..)) => continue,
             status => status.map_err(failed)?,
         };
-        let quota = optional("QUOTA_BYTES").and_then(|bytes| bytes.parse::<u64>().ok()).unwrap_or(u64::MAX);
         if status.db_size < quota && !status.has_alarm(Alarm::NoSpace) {
             return Ok(());
         }

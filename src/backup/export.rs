@@ -7,6 +7,7 @@ use std::{
 };
 
 use etcd_operator_core::{kinds::windows::Target, time::Time};
+use etcd_operator_task::Point;
 
 use crate::{
     catalog::{Catalog, StoredSnapshot, entry::HashKv, plan::Plan, protection::Protection},
@@ -15,7 +16,7 @@ use crate::{
     keys::Identities,
     location,
     rebuild::{Rebuild, Recorded},
-    settings::{Settings, env},
+    settings::Settings,
     time, users,
 };
 
@@ -28,18 +29,20 @@ pub fn parse_target(text: &str) -> Option<Target> {
     }
 }
 
-/// The same for the agent's variable.
-pub(crate) fn read_target(text: &str) -> Result<Target, Failure> {
-    parse_target(text)
-        .ok_or_else(|| Failure::Permanent(format!("the target {text:?} is not latest, a time or a revision")))
+/// The target of a task's point.
+pub(crate) fn target_of(point: Point) -> Target {
+    match point {
+        Point::Latest => Target::Latest,
+        Point::Time(at) => Target::Time(time::from_date(at)),
+        Point::Revision(revision) => Target::Revision(revision),
+    }
 }
 
-/// Makes `file` the snapshot that the agent's source names. Credentials may still be on their way, so their absence is not final.
+/// Makes `file` the snapshot that the settings name. Credentials may still be on their way, so their absence is not final.
 #[cfg(target_os = "linux")]
-pub(crate) async fn fetch_source(file: &Path) -> Result<(Fetched, Protection), Failure> {
-    let (settings, checksum) = (env(), env().optional("SNAPSHOT_CHECKSUM"));
+pub(crate) async fn fetch_source(settings: &Settings, file: &Path) -> Result<(Fetched, Protection), Failure> {
     let source = location::source(settings).map_err(passing)?;
-    let fetched = fetch::link_or_fetch(&source, settings, checksum.as_deref(), file).await?;
+    let fetched = fetch::link_or_fetch(&source, settings, file).await?;
     let protection = Protection::of_source(&*source, settings).await?;
     protection.check(&fetched.source, settings)?;
     Ok((fetched, protection))
@@ -95,7 +98,7 @@ pub(crate) async fn write(
     catalog.find_protection(plan, snapshot).await?.check(&fetched.source, settings)?;
     fetched.remarks.extend(snapshot.cluster_id.map(|id| format!(". It is from cluster {id}")));
     if let Some(run) = plan.run {
-        fetched.remarks += &users::describe(&*catalog.folder, run, file, snapshot.time, time).await?;
+        users::describe(&mut fetched, &*catalog.folder, run, file, snapshot.time, time).await?;
     }
     Ok(fetched)
 }
@@ -175,7 +178,7 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_is_final_only_if_no_file_or_key_can_still_arrive() {
         let fixtures = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures"));
-        let (scratch, mut settings) = (tempfile::tempdir().unwrap(), Settings::default());
+        let scratch = tempfile::tempdir().unwrap();
         let [empty, damaged] = ["empty", "damaged"].map(|name| scratch.path().join(name));
         [&empty, &damaged].into_iter().try_for_each(fs::create_dir).unwrap();
         fs::write(damaged.join("one.db"), "<html>").unwrap();
@@ -186,7 +189,7 @@ mod tests {
             (fixtures.join("backups-v1"), "latest", false),
             (empty, "latest", false),
         ] {
-            settings.set("PVC_MOUNT_PATH", folder);
+            let settings = Settings::of_directory(folder);
             let file = scratch.path().join("out");
             let failure = export(&settings, parse_target(target).unwrap(), &file).await.unwrap_err();
             assert_eq!(matches!(failure, Failure::Permanent(_)), is_final, "{target}: {failure}");

@@ -2,6 +2,8 @@
 
 use std::{io, path::Path};
 
+use etcd_operator_task::{Cause, Error};
+
 /// Why a command failed. The text ends up in a status condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -19,6 +21,16 @@ pub enum Failure {
         /// Which keys were tried.
         why: String,
     },
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        let cause = match failure {
+            Failure::Transient(_) => Cause::Transient,
+            Failure::Permanent(_) | Failure::NoKey { .. } => Cause::Permanent,
+        };
+        Self { cause, message: failure.to_string() }
+    }
 }
 
 /// The same failure, for a cause that a user may correct between two attempts.

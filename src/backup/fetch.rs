@@ -37,6 +37,8 @@ pub(crate) struct Fetched {
     pub(crate) remarks: String,
     /// Whether it ends with etcd's hash.
     pub(crate) has_hash: bool,
+    /// Whether later changes of users, passwords or roles are missing.
+    pub(crate) has_older_users: bool,
     /// Hashing is slower than a volume, so it continues while etcdutl makes its own copy.
     pending: Option<JoinHandle<Result<(), Failure>>>,
     /// The file if it is a link, and the hash that it ended with. Others can write to its target.
@@ -82,7 +84,7 @@ pub(crate) async fn fetch(
     }
     copy.flush().await.map_err(|error| failure("write", file, &error))?;
     let (remarks, has_hash) = (age(content.modified), integrity::has_hash(size));
-    Ok(Fetched { source: uri, remarks, has_hash, pending: Some(pending), link: None })
+    Ok(Fetched { source: uri, remarks, has_hash, has_older_users: false, pending: Some(pending), link: None })
 }
 
 /// Like [`fetch`], but a plain snapshot on a volume is not copied: `file` becomes a link to it. Whoever reads the link must
@@ -91,7 +93,6 @@ pub(crate) async fn fetch(
 pub(crate) async fn link_or_fetch(
     location: &Arc<dyn Location>,
     settings: &Settings,
-    recorded: Option<&str>,
     file: &Path,
 ) -> Result<Fetched, Failure> {
     if let Some(path) = location.path().filter(|path| path.is_absolute())
@@ -101,17 +102,18 @@ pub(crate) async fn link_or_fetch(
     {
         // The member needs that room to defragment.
         make_space_check(location.uri(), file, false)(found.size)?;
-        let pending = Some(begin_check(file, location.uri(), settings, recorded).1);
+        let pending = Some(begin_check(file, location.uri(), settings, None).1);
         let link = Some((file.to_owned(), hash));
         return Ok(Fetched {
             source: location.uri(),
             remarks: age(found.modified),
             has_hash: true,
+            has_older_users: false,
             pending,
             link,
         });
     }
-    fetch(location, settings, recorded, file).await
+    fetch(location, settings, None, file).await
 }
 
 /// None if the file is not a plain snapshot with a hash.
@@ -153,7 +155,7 @@ fn begin_check(
 ) -> (mpsc::SyncSender<()>, JoinHandle<Result<(), Failure>>) {
     let (grown, grows) = mpsc::sync_channel(1);
     let (path, recorded) = (file.to_owned(), recorded.map(str::to_owned));
-    let needs_hash = !settings.is_true("RESTORE_ALLOW_MISSING_HASH");
+    let needs_hash = !settings.allow_missing_hash;
     let pending = spawn_blocking(move || {
         let check = follow(&path, &grows).map_err(|error| failure("read", &path, &error))?;
         match check.judge(&source, recorded.as_deref()) {

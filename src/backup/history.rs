@@ -147,7 +147,7 @@ impl History {
             names.retain(|chain| last.get(chains::timeline(chain)).is_none_or(|last| chain >= last));
         }
         let mut chains = Chains::read(&*folder, &names, 0).await?;
-        if let Some(wanted) = settings.trimmed("RESTORE_CLUSTER") {
+        if let Some(wanted) = settings.wanted_cluster() {
             let id = wanted.rsplit('/').next().and_then(|last| last.parse().ok());
             chains.retain(|run| is_named(&run.cluster, &wanted) || Some(run.span.cluster) == id);
         }

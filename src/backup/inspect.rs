@@ -11,7 +11,7 @@ use crate::{
     integrity::{IntegrityCheck, PREFIX_MAGIC},
     location::{Location, volume::File},
     prefix,
-    settings::Settings,
+    settings::{PrivateKeys, Settings},
     unpack,
 };
 
@@ -30,9 +30,9 @@ pub struct Inspected {
 ///
 /// # Errors
 /// If the file cannot be read or decrypted, or a restore would refuse it.
-pub async fn inspect(path: &Path, settings: &Settings, advance: fn(u64, u64)) -> Result<Inspected, Failure> {
+pub async fn inspect(path: &Path, private_keys: Option<PrivateKeys>, advance: fn(u64, u64)) -> Result<Inspected, Failure> {
     let file: Arc<dyn Location> = Arc::new(File::at(path));
-    inspect_stored(&file, settings, None, advance).await
+    inspect_stored(&file, &Settings { private_keys, ..Settings::of_directory(path) }, None, advance).await
 }
 
 /// The same in any location. `recorded` is the checksum that the file was stored with.

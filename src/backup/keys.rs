@@ -1,14 +1,10 @@
 //! The keys of age: public ones to encrypt, private ones to decrypt.
 
-use std::{
-    fs,
-    io::{self, BufRead, ErrorKind, Read},
-    path::{Path, PathBuf},
-};
+use std::io::{self, BufRead, ErrorKind, Read};
 
 use age::{DecryptError, Decryptor, Encryptor, Identity, Recipient};
 
-use crate::{failure::Failure, settings::Settings};
+use crate::{failure::Failure, settings::{PrivateKeys, Settings}};
 
 /// The first bytes of an encrypted file.
 pub(crate) const MAGIC: &[u8] = b"age-encryption.org/";
@@ -63,18 +59,12 @@ pub(crate) struct Identities {
 impl Identities {
     /// Never fails, because the backup may not be encrypted.
     pub(crate) fn read(settings: &Settings) -> Self {
-        let Some(paths) = settings.optional("AGE_IDENTITIES") else {
+        let Some(PrivateKeys { place, text }) = &settings.private_keys else {
             let refusal = "it is encrypted, and no private key is given. Set encryption.secretRef, or --identity for kubectl etcd";
             return Self { keys: Vec::new(), refusal: refusal.to_owned() };
         };
-        let place = settings.optional("AGE_SECRET").map_or(paths.clone(), |name| format!("Secret {name}"));
         let (mut keys, mut public) = (Vec::<Box<dyn Identity + Send + Sync>>::new(), Vec::new());
-        // The plugin has read them already, because a pipe can be read only once.
-        let contents: Vec<Vec<u8>> = match settings.optional("AGE_IDENTITIES_TEXT") {
-            Some(text) => vec![text.into()],
-            None => files(Path::new(&paths)).into_iter().filter_map(|file| fs::read(file).ok()).collect(),
-        };
-        for word in contents.iter().flat_map(|content| private_keys(content)) {
+        for word in private_keys(text) {
             if let Ok(key) = word.parse::<age::x25519::Identity>() {
                 public.push(key.to_public().to_string());
                 keys.push(Box::new(key));
@@ -107,14 +97,6 @@ impl Identities {
             }
             _ => io::Error::new(ErrorKind::InvalidData, "its header is not valid"),
         })
-    }
-}
-
-/// The files in the folder `path`, or else `path` itself.
-fn files(path: &Path) -> Vec<PathBuf> {
-    match fs::read_dir(path) {
-        Ok(files) => files.flatten().map(|file| file.path()).collect(),
-        Err(_) => vec![path.to_owned()],
     }
 }
 

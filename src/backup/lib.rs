@@ -11,12 +11,18 @@ pub mod agent;
 mod audit;
 mod bolt;
 mod catalog;
+mod connection;
 #[cfg(target_os = "linux")]
 mod dry_run;
+mod environment;
+#[cfg(target_os = "linux")]
+mod etcdutl;
 mod expire;
 mod export;
 mod failure;
 mod fetch;
+#[cfg(target_os = "linux")]
+mod go_operator;
 pub mod history;
 mod inspect;
 mod integrity;
@@ -51,10 +57,11 @@ mod verify;
 
 pub use audit::{Audit, Progress, audit};
 pub use catalog::{Catalog, StoredSnapshot, choice::Choice, plan::STORED_WITHIN, protection::Protection};
+pub use environment::Environment;
 pub use export::{export, parse_target};
 pub use failure::Failure;
 pub use inspect::{Inspected, inspect};
 pub use keys::check_recipients;
-pub use settings::Settings;
+pub use settings::{PrivateKeys, Settings};
 pub use time::show as show_time;
 pub use usage::{PrefixUsage, usage};

@@ -16,15 +16,24 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{
-    failure::Failure,
-    settings::{program, required},
-};
+use crate::{environment::Environment, failure::Failure};
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A temporary etcd is alone, so it need not wait a second for its election. A member that gets peers must not have these flags.
 pub(crate) const QUICK_ELECTION: [&str; 2] = ["--heartbeat-interval=10", "--election-timeout=100"];
+
+/// The program, and the name of the member whose data it runs on.
+pub(crate) struct LocalEtcd {
+    program: String,
+    name: String,
+}
+
+impl LocalEtcd {
+    pub(crate) fn new(name: &str, environment: &Environment) -> Self {
+        Self { program: environment.find_program("ETCD_PATH", "etcd"), name: name.to_owned() }
+    }
+}
 
 /// A port for [`start_and_check`].
 pub(crate) fn free_port() -> Result<u16, Failure> {
@@ -37,17 +46,17 @@ pub(crate) fn free_port() -> Result<u16, Failure> {
 /// etcd decodes every revision of every key when it starts, which etcdutl's restore does not. Its readiness check then makes
 /// a linearizable read and checks for the CORRUPT alarm. Neither needs a login.
 pub(crate) async fn start_and_check(
+    LocalEtcd { program: path, name }: &LocalEtcd,
     data: &Path,
     port: u16,
     uri: &str,
     check: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    let path = program("ETCD_PATH", "etcd");
     let cannot_run = |error: io::Error| Failure::Transient(format!("cannot run {path}: {error}"));
-    let mut etcd = Command::new(&path)
+    let mut etcd = Command::new(path)
         // etcd would take ETCD_* for flags.
         .env_clear()
-        .arg(format!("--name={}", required("ETCD_MEMBER_NAME")?))
+        .arg(format!("--name={name}"))
         .arg(format!("--data-dir={}", data.display()))
         .arg(format!("--listen-client-urls=http://127.0.0.1:{port}"))
         .arg(format!("--advertise-client-urls=http://127.0.0.1:{port}"))

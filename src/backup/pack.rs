@@ -7,58 +7,9 @@ use std::{
 };
 
 use age::stream::StreamWriter;
-use etcd_operator_core::kinds::snapshot::file_name;
+use etcd_operator_task::Packing;
 
-use crate::{failure::Failure, keys, settings::Settings};
-
-/// How files are to be packed.
-#[derive(Clone)]
-pub(crate) struct Packing {
-    pub(crate) compressed: bool,
-    /// Public keys. None without encryption.
-    pub(crate) recipients: Option<Vec<String>>,
-}
-
-impl Packing {
-    pub(crate) fn read(settings: &Settings) -> Self {
-        let keys = settings.optional("AGE_RECIPIENTS").unwrap_or_default();
-        let encrypted = settings.optional("SNAPSHOT_DEST_KIND").is_some_and(|kind| kind.ends_with("+age"));
-        Self {
-            compressed: settings.optional("COMPRESSION").is_some(),
-            recipients: encrypted.then(|| keys.split_whitespace().map(str::to_owned).collect()),
-        }
-    }
-
-    pub(crate) fn is_plain(&self) -> bool {
-        !self.compressed && self.recipients.is_none()
-    }
-
-    pub(crate) fn file_name(&self, snapshot: &str) -> String {
-        file_name(snapshot, self.compressed, self.recipients.is_some())
-    }
-
-    pub(crate) fn begin(&self) -> Result<Packer, Failure> {
-        self.begin_at(zstd::DEFAULT_COMPRESSION_LEVEL)
-    }
-
-    pub(crate) fn begin_at(&self, level: i32) -> Result<Packer, Failure> {
-        let packed = Buffer::default();
-        let encrypted = match &self.recipients {
-            Some(recipients) => {
-                Encrypted::Age(keys::encryptor(recipients)?.wrap_output(packed.clone()).map_err(failure)?)
-            }
-            None => Encrypted::No(packed.clone()),
-        };
-        let input = if self.compressed {
-            let mut zstd = zstd::Encoder::new(encrypted, level).map_err(failure)?;
-            zstd.include_checksum(true).map_err(failure)?;
-            Compressed::Zstd(zstd)
-        } else {
-            Compressed::No(encrypted)
-        };
-        Ok(Packer { input, packed })
-    }
-}
+use crate::{failure::Failure, keys};
 
 fn failure(error: io::Error) -> Failure {
     Failure::Transient(format!("cannot compress or encrypt: {error}"))
@@ -71,6 +22,28 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
+    pub(crate) fn begin(packing: &Packing) -> Result<Self, Failure> {
+        Self::begin_at(packing, zstd::DEFAULT_COMPRESSION_LEVEL)
+    }
+
+    pub(crate) fn begin_at(Packing { compressed, recipients }: &Packing, level: i32) -> Result<Self, Failure> {
+        let packed = Buffer::default();
+        let encrypted = match recipients {
+            Some(recipients) => {
+                Encrypted::Age(keys::encryptor(recipients)?.wrap_output(packed.clone()).map_err(failure)?)
+            }
+            None => Encrypted::No(packed.clone()),
+        };
+        let input = if *compressed {
+            let mut zstd = zstd::Encoder::new(encrypted, level).map_err(failure)?;
+            zstd.include_checksum(true).map_err(failure)?;
+            Compressed::Zstd(zstd)
+        } else {
+            Compressed::No(encrypted)
+        };
+        Ok(Self { input, packed })
+    }
+
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let written = match &mut self.input {
             Compressed::Zstd(zstd) => zstd.write_all(bytes),

@@ -10,7 +10,6 @@
 //!    the log from the first entry, and count other revisions than the survivor.
 
 use std::{
-    fmt::Display,
     io::{self, Write as _},
     path::PathBuf,
     pin::pin,
@@ -18,7 +17,8 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::{termination_message::AFTER_WAL_REPAIR, version::EtcdVersion};
+use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_task::{Cause, Error, Outcome, RaiseRevision};
 use futures::FutureExt as _;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -33,28 +33,27 @@ use crate::{
     failure::Failure,
     local_etcd::{POLL_INTERVAL, QUICK_ELECTION, describe_log_line, get, is_ok},
     raft_index, revision,
-    settings::optional,
 };
 
 /// How long an etcd that is ready may take for its snapshot, and to shut down. It needs milliseconds for each.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns a sentence with the new revision. `command` is etcd with `--force-new-cluster`, listening on loopback only.
-pub(crate) async fn raise(command: &[String]) -> Result<String, Failure> {
+/// `command` is etcd with `--force-new-cluster`, listening on loopback only.
+pub(crate) async fn raise(RaiseRevision { cluster_id }: RaiseRevision, command: &[String]) -> Result<Outcome, Error> {
     let flag = |name: &str| command.iter().rev().find_map(|word| word.strip_prefix(name));
     let port = flag("--listen-metrics-urls=").and_then(|url| url.rsplit(':').next()?.parse::<u16>().ok());
     let (Some(data), Some(port)) = (flag("--data-dir="), port) else {
         return Err(Failure::Permanent(
             "etcd's command lacks --data-dir or --listen-metrics-urls".to_owned(),
-        ));
+        ).into());
     };
     let member = PathBuf::from(data).join("member");
     let database = member.join("snap/db");
-    let cluster_id = optional("RECOVERY_CLUSTER_ID").and_then(|id| id.parse().ok());
+    let cluster_id = cluster_id.and_then(|id| id.parse().ok());
     let identity = raft_index::Identity { name: flag("--name=").unwrap_or_default(), cluster_id };
-    let describe = |outcome: &dyn Display| match raft_index::was_repaired(&member) {
-        true => format!("{AFTER_WAL_REPAIR}, {outcome}"),
-        false => outcome.to_string(),
+    let describe = |what: String| match raft_index::was_repaired(&member) {
+        true => (format!("after a repair of the WAL, {what}"), true),
+        false => (what, false),
     };
     let raised = async {
         if let Some(repair) = raft_index::repair(&member, &identity)? {
@@ -77,10 +76,13 @@ pub(crate) async fn raise(command: &[String]) -> Result<String, Failure> {
         run(&[command, &flags[..]].concat(), port, saved.notified().map(Ok), listen).await?;
         let revision = revision::raise(&database, version)?;
         raft_index::raise(&member, applied, raft_index::next(raft_index::applied(&database)?, revision))?;
-        let done = describe(&format_args!("the revision is raised to {revision}"));
-        raft_index::end_repair(&member).map(|()| done)
+        let (message, has_repaired_wal) = describe(format!("the revision is raised to {revision}"));
+        raft_index::end_repair(&member).map(|()| Outcome::Raised { message, has_repaired_wal })
     };
-    raised.await.map_err(|error: io::Error| Failure::Transient(describe(&error)))
+    raised.await.map_err(|error: io::Error| {
+        let (message, has_repaired_wal) = describe(error.to_string());
+        Error { cause: if has_repaired_wal { Cause::AfterWalRepair } else { Cause::Transient }, message }
+    })
 }
 
 /// Starts etcd, does `work` once it has applied its log, and shuts it down. `listen` gets each line that it logs.

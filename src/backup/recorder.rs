@@ -16,6 +16,7 @@ mod writer;
 
 use std::{cell::Cell, convert::Infallible, pin::pin, time::Duration};
 
+use etcd_operator_task::{Origin, Packing, Record, variables};
 use tokio::time::{sleep, timeout};
 
 use self::{
@@ -25,33 +26,23 @@ use self::{
     store::Store,
     writer::{Config, Writer},
 };
-use crate::{
-    failure::Failure,
-    pack::Packing,
-    settings::{env, number, optional, required},
-};
+use crate::{connection::Connection, environment::Environment, failure::Failure, pack::Packer};
 
 /// How long the last segments may take after SIGTERM. The Pod has ten seconds.
 const FLUSH: Duration = Duration::from_secs(8);
 
 /// Records until `terminated` completes.
-pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<String, Failure> {
-    let seconds = optional("SEGMENT_SECONDS").map_or(Ok(5), |_| number("SEGMENT_SECONDS"))?;
-    let config = Config {
-        cluster: required("CLUSTER_NAME")?,
-        timeline: required("TIMELINE")?,
-        recovery: number("RECOVERY").unwrap_or_default(),
-        interval: Duration::from_secs(seconds),
-        packing: Packing { compressed: true, ..Packing::read(env()) },
-        client_tls: optional("CLUSTER_CLIENT_TLS"),
-        auth: env().is_true("CLUSTER_AUTH"),
-    };
+pub(crate) async fn record(task: Record, environment: &Environment, terminated: impl Future<Output = ()>) -> Result<String, Failure> {
+    let Record { etcd, origin, store, recipients, credentials, timeline, interval_seconds, spool, port } = task;
+    let Origin { cluster, recovery, client_tls, has_auth, created_at: _ } = origin;
+    let (interval, packing) = (Duration::from_secs(interval_seconds), Packing { compressed: true, recipients });
+    let config = Config { cluster, timeline, recovery, interval, packing, client_tls, auth: has_auth };
     // A bad key is named now, and not at the first write.
-    config.packing.begin()?;
-    let (spool, report) = (Spool::open(required("SPOOL_DIR")?.into())?, Report::new(config.interval));
-    let listener = report::listen().await?;
+    Packer::begin(&config.packing)?;
+    let (spool, report, connection) = (Spool::open(spool)?, Report::new(interval), Connection::new(etcd, environment));
+    let listener = report::listen(&environment.get(variables::POD_IP).unwrap_or_default(), port).await?;
     let store = Store {
-        destination: Destination::open().await?,
+        destination: Destination::open(store, credentials, environment).await?,
         is_atomic: Cell::default(),
         timeline: &config.timeline,
         marked: Cell::default(),
@@ -68,7 +59,7 @@ pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<Strin
             };
             writer = last.map(|last| Writer::after(&config, &spool, last.header, last.digest));
             tokio::select! {
-                failure = follow::follow(&config, &spool, &report, &mut writer) => return Err::<Infallible, _>(failure),
+                failure = follow::follow(&connection, &config, &spool, &report, &mut writer) => return Err::<Infallible, _>(failure),
                 () = store.upload_all() => {}
                 never = store.check_files() => match never {},
             }

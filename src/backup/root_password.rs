@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use crate::{
     bolt,
     failure::{Failure, failure},
-    local_etcd::{self, POLL_INTERVAL, is_ok},
+    local_etcd::{self, LocalEtcd, POLL_INTERVAL, is_ok},
 };
 
 const USERS: &[u8] = b"authUsers";
@@ -37,7 +37,7 @@ struct User {
 }
 
 /// Sets the password in the data directory `data`, which came from `uri`. Root keeps its roles.
-pub(crate) async fn set(data: &Path, uri: &str, password: &str) -> Result<(), Failure> {
+pub(crate) async fn set(etcd: &LocalEtcd, data: &Path, uri: &str, password: &str) -> Result<(), Failure> {
     let (database, scratch) = (data.join("member/snap/db"), data.join("scratch"));
     let port = local_etcd::free_port()?;
     let copy = async {
@@ -46,7 +46,7 @@ pub(crate) async fn set(data: &Path, uri: &str, password: &str) -> Result<(), Fa
         bolt::put(&database, USERS, ROOT, &user.encode_to_vec())
     };
     let copy = copy.map_err(|error| failure("set root's password in", &database, &error));
-    local_etcd::start_and_check(&scratch, port, uri, copy).await?;
+    local_etcd::start_and_check(etcd, &scratch, port, uri, copy).await?;
     fs::remove_dir_all(&scratch).map_err(|error| failure("remove", &scratch, &error))
 }
 

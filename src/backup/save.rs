@@ -2,16 +2,20 @@
 
 use std::{future::Future, time::Duration};
 
-use etcd_operator_core::{etcd::EtcdFailure, kinds::snapshot::CANNOT_READ};
+use etcd_operator_core::etcd::EtcdFailure;
 use etcd_operator_etcd::{ClusterAccess, Database};
+use etcd_operator_task::{Artifact, Cause, Content, Error, Origin, Snapshot};
 use futures::{StreamExt, pin_mut};
 use tokio::time::sleep;
 
 use crate::{
-    catalog::entry::{Artifact, HashKv},
+    catalog::entry::HashKv,
+    connection::Connection,
+    environment::Environment,
     failure::Failure,
     integrity::IntegrityCheck,
-    settings::{access, optional},
+    prefix,
+    settings::Settings,
     upload::{Destination, Earlier, Upload},
 };
 
@@ -19,20 +23,31 @@ use crate::{
 /// grows with each write, and at its quota etcd refuses writes.
 const TIMEOUT: Duration = Duration::from_secs(25 * 60);
 
-/// Stores the snapshot that the environment names. Aborts the upload when `terminated` completes.
-pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifact, Failure> {
-    let destination = Destination::open()?;
+/// Stores the file of an EtcdSnapshot. Aborts the upload when `terminated` completes.
+pub(crate) async fn save(task: Snapshot, environment: &Environment, terminated: impl Future<Output = ()>) -> Result<Artifact, Error> {
+    let Snapshot { etcd, origin, content, store, packing, name, uid } = task;
+    let (settings, is_base) = (Settings::new(store, environment.clone()), matches!(content, Content::Base { .. }));
+    let destination = Destination::open(settings, &name, uid, packing, is_base)?;
+    let connection = Connection::new(etcd, environment);
+    if let Content::Prefix(prefix) = content {
+        return Ok(prefix::save(&connection, prefix, origin, &destination, terminated).await?);
+    }
     match destination.earlier().await? {
         Some(Earlier::Stored(artifact)) => return Ok(artifact),
-        Some(Earlier::File(checksum)) => return read_back(&destination, checksum).await,
+        Some(Earlier::File(checksum)) => return Ok(read_back(&destination, &connection, checksum).await?),
         None => {}
     }
-    let failed = |failure| Failure::Transient(format!("{CANNOT_READ}: {failure}"));
-    let access = access()?;
-    let (auth_revision, hash_kv) = for_continuous(&access).await.map_err(failed)?;
+    let failed = |failure| Error {
+        cause: Cause::EtcdUnreadable,
+        message: format!("cannot read the cluster's database: {failure}"),
+    };
+    let access = connection.open()?;
+    let (auth_revision, hash_kv) = for_continuous(&access, &content).await.map_err(failed)?;
     let mut database = access.database().await.map_err(failed)?;
     let database_size = database.size;
-    let mut upload = destination.begin(database_size).await?;
+    // A database says itself whether it has authentication.
+    let origin = origin.map(|origin| Origin { has_auth: false, ..origin });
+    let mut upload = destination.begin(origin, database_size).await?;
     upload.entry.hash_kv = hash_kv;
     pin_mut!(terminated);
     let copied = tokio::select! {
@@ -54,16 +69,16 @@ pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifac
         corrupt_alarm: database.corrupt,
         ..Default::default()
     });
-    upload.finish(artifact).await
+    Ok(upload.finish(artifact).await?)
 }
 
 /// What a continuous backup needs to know of its snapshots: the revision of the users, and etcd's hash for a sample restore.
-async fn for_continuous(access: &ClusterAccess) -> Result<(Option<u64>, Option<HashKv>), EtcdFailure> {
-    let Some(continuous) = optional("CONTINUOUS") else { return Ok((None, None)) };
+async fn for_continuous(access: &ClusterAccess, content: &Content) -> Result<(Option<u64>, Option<HashKv>), EtcdFailure> {
+    let Content::Base { has_hash } = content else { return Ok((None, None)) };
     let history = access.history().await?;
     // The snapshot matters more than either. Under an alarm, etcd may refuse them.
     let auth_revision = history.auth_revision().await.ok().filter(|revision| *revision > 0);
-    if continuous != "verified" {
+    if !has_hash {
         return Ok((auth_revision, None));
     }
     let revision = history.revision().await?;
@@ -84,7 +99,7 @@ async fn copy(database: &mut Database, upload: &mut Upload<'_>) -> Result<(u64, 
 }
 
 /// Verifies a file that an earlier attempt stored before its result was lost.
-async fn read_back(destination: &Destination, expected: Option<String>) -> Result<Artifact, Failure> {
+async fn read_back(destination: &Destination, connection: &Connection, expected: Option<String>) -> Result<Artifact, Failure> {
     let (mut check, mut chunks) = (IntegrityCheck::default(), destination.location.read(0).await?);
     while let Some(chunk) = chunks.next().await {
         check.update(&chunk?);
@@ -101,6 +116,6 @@ async fn read_back(destination: &Destination, expected: Option<String>) -> Resul
         return Err(destination.foreign_file());
     }
     // The earlier attempt was moments ago, and only a user disarms that alarm.
-    let corrupt_alarm = access()?.has_corrupt_alarm().await.unwrap_or_default();
+    let corrupt_alarm = connection.open()?.has_corrupt_alarm().await.unwrap_or_default();
     Ok(Artifact { uri, size_bytes, checksum, corrupt_alarm, ..Default::default() })
 }

@@ -15,6 +15,7 @@ use etcd_operator_core::{
 use etcd_operator_etcd::{Event, KeyValue};
 use prost::Message as _;
 use ring::digest::{SHA256, digest};
+use etcd_operator_task::ClientTlsMode;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -60,10 +61,10 @@ pub(crate) struct Header {
     /// The revision of users and roles, as last read. 0 if it is unknown, or authentication is off.
     #[serde(default)]
     pub(crate) auth_revision: u64,
-    /// `None`, `Server` or `Mutual`: what the client port asked for when the recorder read these revisions. Absent in segments of
+    /// What the client port asked for when the recorder read these revisions. Absent in segments of
     /// earlier releases.
     #[serde(default, rename = "clientTLS", skip_serializing_if = "Option::is_none")]
-    pub(crate) client_tls: Option<String>,
+    pub(crate) client_tls: Option<ClientTlsMode>,
     /// Whether the spec had authentication then. `auth_revision` shows that only seconds later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) auth: bool,
@@ -263,7 +264,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{pack::Packing, settings::Settings};
+    use crate::{pack::Packer, settings::Settings};
 
     /// A file with as many events in each revision, and its unpacked body.
     fn file(revisions: &[u8]) -> (Header, Vec<u8>, Vec<u8>) {
@@ -282,14 +283,14 @@ mod tests {
             bytes: body.len() as u64,
             ..Default::default()
         };
-        let mut packer = Packing { compressed: true, recipients: None }.begin().unwrap();
+        let mut packer = Packer::begin(&etcd_operator_task::Packing { compressed: true, recipients: None }).unwrap();
         packer.write(&body).unwrap();
         let file = encode(&header, &packer.finish().unwrap()).0;
         (header, body, file)
     }
 
     fn read(file: Vec<u8>) -> Result<Vec<(i64, u64)>, String> {
-        let (changes, _) = Segment::parse(&file.into())?.open(&Identities::read(&Settings::default()))?;
+        let (changes, _) = Segment::parse(&file.into())?.open(&Identities::read(&Settings::of_directory("")))?;
         Ok(changes.iter().map(|change| (change.pair.mod_revision, change.sub)).collect())
     }
 

@@ -1,124 +1,97 @@
-//! Reads settings from environment variables and the files that they name.
+//! Where backups are, and what it takes to read them.
 
 use std::{
-    collections::BTreeMap,
-    ffi::{OsStr, OsString},
-    path::Path,
-    sync::LazyLock,
+    fs,
+    path::{Path, PathBuf},
 };
 
-use etcd_operator_etcd::{ClusterAccess, TlsConfig};
-use etcd_operator_pki::{CA_CRT, TLS_CRT, TLS_KEY, TlsFiles, choose_client};
+use etcd_operator_task::{ClientTlsMode, MountedKeys, Source, Store, Target, Trust, Volume, variables};
 
-use crate::{failure::Failure, time};
+use crate::environment::{Environment, trimmed};
 
-/// Environment variables. The plugin adds those that the operator would give to a Pod.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Settings(BTreeMap<String, OsString>);
+/// A store, with the credentials and keys for it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// The folder or the file.
+    pub store: Store,
+    /// The store's credentials, and the proxies.
+    pub environment: Environment,
+    /// The keys for encrypted backups.
+    pub private_keys: Option<PrivateKeys>,
+    /// Only the backups of this cluster count: a name, namespace/name or ID.
+    pub cluster: Option<String>,
+    /// Whether a database without etcd's hash is accepted.
+    pub(crate) allow_missing_hash: bool,
+    /// None if data may lose its protection, or is not restored.
+    pub(crate) destination: Option<Clients>,
+}
+
+/// The content of files with private keys of age.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PrivateKeys {
+    /// Where they are from, for messages.
+    pub place: String,
+    /// The files, with a line break between them.
+    pub text: Vec<u8>,
+}
+
+/// What the cluster that is restored into asks of its clients.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Clients {
+    pub(crate) tls: ClientTlsMode,
+    pub(crate) has_login: bool,
+    /// The ID of the data that the cluster serves so far.
+    pub(crate) cluster_id: Option<String>,
+}
 
 impl Settings {
-    /// The variables of this process.
-    pub fn from_env() -> Self {
-        Self(
-            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect(),
-        )
+    /// Reads the store's CA file now, so that settings differ after its rotation.
+    pub fn new(mut store: Store, environment: Environment) -> Self {
+        if let Store::S3(s3) = &mut store
+            && let Trust::CaFile(file) = &s3.trust
+            && let Ok(bundle) = fs::read(file)
+        {
+            s3.trust = Trust::Cas(String::from_utf8_lossy(&bundle).into_owned());
+        }
+        Self { store, environment, private_keys: None, cluster: None, allow_missing_hash: false, destination: None }
     }
 
-    /// Sets a variable.
-    pub fn set(&mut self, name: &str, value: impl Into<OsString>) {
-        self.0.insert(name.to_owned(), value.into());
+    /// For a directory of this machine.
+    pub fn of_directory(path: impl Into<PathBuf>) -> Self {
+        Self::new(Store::Volume(Volume { mount: path.into(), path: String::new() }), Environment::default())
     }
 
-    pub(crate) fn remove(&mut self, name: &str) {
-        self.0.remove(name);
+    /// For a restore into a cluster that serves the data with `cluster_id` so far.
+    pub(crate) fn of_source(source: &Source, environment: &Environment, cluster_id: Option<String>) -> Self {
+        let Source { store, target, private_keys, allow_missing_hash, client_tls } = source;
+        let has_login = environment.get(variables::USERNAME).is_some();
+        Self {
+            private_keys: private_keys.as_ref().map(PrivateKeys::read),
+            cluster: target.as_ref().and_then(|Target { cluster, point: _, allow_empty: _ }| cluster.clone()),
+            allow_missing_hash: *allow_missing_hash,
+            destination: client_tls.map(|tls| Clients { tls, has_login, cluster_id }),
+            ..Self::new(store.clone(), environment.clone())
+        }
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &OsStr)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_os_str()))
-    }
-
-    /// A variable that is set and not empty.
-    pub(crate) fn optional(&self, name: &str) -> Option<String> {
-        self.0.get(name)?.to_str().filter(|value| !value.is_empty()).map(str::to_owned)
-    }
-
-    /// Like [`Settings::optional`], without surrounding whitespace.
-    pub(crate) fn trimmed(&self, name: &str) -> Option<String> {
-        self.optional(name).map(|value| trim(&value).to_owned()).filter(|value| !value.is_empty())
-    }
-
-    pub(crate) fn required(&self, name: &str) -> Result<String, Failure> {
-        self.optional(name).ok_or_else(|| Failure::Permanent(format!("the variable {name} is not set")))
-    }
-
-    pub(crate) fn is_true(&self, name: &str) -> bool {
-        self.optional(name).is_some_and(|value| value == "true")
+    /// [`Self::cluster`] without surrounding whitespace.
+    pub(crate) fn wanted_cluster(&self) -> Option<String> {
+        trimmed(self.cluster.as_deref())
     }
 }
 
-/// The agent's settings.
-pub(crate) fn env() -> &'static Settings {
-    static ENV: LazyLock<Settings> = LazyLock::new(Settings::from_env);
-    &ENV
+impl PrivateKeys {
+    /// Never fails, because the backup may not be encrypted.
+    pub(crate) fn read(MountedKeys { secret, folder }: &MountedKeys) -> Self {
+        let contents = Vec::from_iter(list_files(folder).into_iter().filter_map(|file| fs::read(file).ok()));
+        Self { place: format!("Secret {secret}"), text: contents.join(&b'\n') }
+    }
 }
 
-pub(crate) fn optional(name: &str) -> Option<String> {
-    env().optional(name)
-}
-
-pub(crate) fn required(name: &str) -> Result<String, Failure> {
-    env().required(name)
-}
-
-pub(crate) fn number<T: std::str::FromStr>(name: &str) -> Result<T, Failure> {
-    required(name)?.parse().map_err(|_| Failure::Permanent(format!("the variable {name} is not a number")))
-}
-
-/// Removes what `echo` and editors put around a value: whitespace, and a byte order mark.
-pub(crate) fn trim(value: &str) -> &str {
-    value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
-}
-
-/// The path of a program in etcd's image: the value of `variable`, else where the official images have it, else the first
-/// match in `PATH`.
-pub(crate) fn program(variable: &str, name: &str) -> String {
-    optional(variable).unwrap_or_else(|| {
-        let search = format!("/usr/local/bin:{}", optional("PATH").unwrap_or_default());
-        let mut paths = search.split(':').map(|folder| format!("{folder}/{name}"));
-        paths.find(|path| Path::new(path).is_file()).unwrap_or_else(|| name.to_owned())
-    })
-}
-
-/// What members accept at this moment, among the mounted Secrets. Any of them may be missing.
-fn tls(ca: &Path) -> Result<TlsConfig, Failure> {
-    let read = |path: &Path| std::fs::read(path).ok().map(Into::into);
-    let beside = |ca: &Path| TlsFiles {
-        ca: read(ca),
-        certificate: read(&ca.with_file_name(TLS_CRT)),
-        key: read(&ca.with_file_name(TLS_KEY)),
-    };
-    let named = |variable: &str| read(Path::new(&optional(variable)?));
-    let own =
-        TlsFiles { ca: None, certificate: named("ETCD_TLS_CERT_PATH"), key: named("ETCD_TLS_KEY_PATH") };
-    let copies = optional("ETCD_TLS_COPIES").unwrap_or_default();
-    let copies = copies.split_whitespace().map(|folder| beside(&Path::new(folder).join(CA_CRT)));
-    let copies: Vec<_> = copies.filter(|copy| copy.ca.is_some()).collect();
-    let chosen = choose_client(Some(&beside(ca)), Some(&own), &copies, time::now().0 / 1000)
-        .ok_or_else(|| Failure::Transient(format!("cannot read {}", ca.display())))?;
-    Ok(TlsConfig::new(&chosen.ca, chosen.identity.or_else(|| own.pair()).as_ref()))
-}
-
-/// How the cluster is reached.
-pub(crate) fn access() -> Result<ClusterAccess, Failure> {
-    let cluster_id = optional("ETCD_CLUSTER_ID").map(|id| id.parse());
-    let cluster_id = cluster_id
-        .transpose()
-        .map_err(|_| Failure::Permanent("ETCD_CLUSTER_ID is not a cluster ID".to_owned()))?;
-    Ok(ClusterAccess {
-        cluster_id,
-        urls: required("ETCD_ENDPOINTS")?.split(',').map(|url| url.trim().to_owned()).collect(),
-        tls: optional("ETCD_TLS_CA_PATH").map(|ca| tls(Path::new(&ca))).transpose()?,
-        user: optional("ETCD_PASSWORD")
-            .map(|password| (optional("ETCD_USERNAME").unwrap_or_else(|| "root".to_owned()), password)),
-    })
+/// The files in the folder `path`, or else `path` itself.
+fn list_files(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(files) => files.flatten().map(|file| file.path()).collect(),
+        Err(_) => vec![path.to_owned()],
+    }
 }

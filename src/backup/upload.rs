@@ -2,23 +2,29 @@
 
 use std::{io::Write as _, sync::Arc};
 
+use etcd_operator_core::kinds::snapshot::file_name;
+use etcd_operator_task::{Artifact, Origin, Packing, variables};
+
 use crate::{
-    catalog::entry::{Artifact, Entry},
+    catalog::entry::Entry,
     failure::Failure,
     location::{self, Location, Sink},
-    pack::{Packer, Packing},
-    settings::{env, number, optional, required},
+    pack::Packer,
+    settings::Settings,
 };
 
 /// Bytes that are passed on at once. Each write to a volume is handed to another thread.
 const BLOCK: usize = 1 << 20;
 
-/// Where the file of the EtcdSnapshot that the environment names belongs.
+/// Where the file of an EtcdSnapshot belongs.
 pub(crate) struct Destination {
     pub(crate) location: Arc<dyn Location>,
-    pub(crate) file: String,
+    settings: Settings,
+    file: String,
     uid: String,
     packing: Packing,
+    /// A plain snapshot is of use without an entry, and credentials that allow only `*.db` must keep working.
+    needs_entry: bool,
 }
 
 /// What an earlier attempt has left, whose result was lost.
@@ -30,16 +36,16 @@ pub(crate) enum Earlier {
 }
 
 impl Destination {
-    pub(crate) fn open() -> Result<Self, Failure> {
-        let packing = Packing::read(env());
-        let (file, uid) =
-            (packing.file_name(&required("SNAPSHOT_NAME")?), optional("SNAPSHOT_UID").unwrap_or_default());
-        Ok(Self { location: location::destination(env(), &file)?, file, uid, packing })
+    /// `is_base` is whether a continuous backup begins at this snapshot.
+    pub(crate) fn open(settings: Settings, name: &str, uid: String, packing: Packing, is_base: bool) -> Result<Self, Failure> {
+        let file = file_name(name, packing.compressed, packing.recipients.is_some());
+        let (location, needs_entry) = (location::destination(&settings, &file)?, is_base || packing != Packing::default());
+        Ok(Self { location, settings, file, uid, packing, needs_entry })
     }
 
-    /// A plain snapshot is of use without an entry, and credentials that allow only `*.db` must keep working.
-    fn needs_entry(&self) -> bool {
-        !self.packing.is_plain() || optional("CONTINUOUS").is_some()
+    /// What the file is read back with.
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     pub(crate) fn foreign_file(&self) -> Failure {
@@ -52,32 +58,30 @@ impl Destination {
 
     /// None if the name is free.
     pub(crate) async fn earlier(&self) -> Result<Option<Earlier>, Failure> {
-        let uid = required("SNAPSHOT_UID")?;
         let Some(found) = self.location.find().await? else { return Ok(None) };
-        if found.uid != Some(uid) {
+        if found.uid.as_ref() != Some(&self.uid) {
             return Err(self.foreign_file());
         }
-        if !self.needs_entry() {
+        if !self.needs_entry {
             return Ok(Some(Earlier::File(found.checksum)));
         }
-        let entry = Entry::read(&*location::folder(env()).await?, &self.file, found.size).await?;
+        let entry = Entry::read(&*location::folder(&self.settings).await?, &self.file, found.size).await?;
         let entry = entry.filter(|entry| entry.uid == self.uid).ok_or_else(|| self.foreign_file())?;
         Ok(Some(Earlier::Stored(entry.artifact)))
     }
 
     /// Begins to store about `size` bytes, which have just been read from the cluster.
-    pub(crate) async fn begin(&self, size: u64) -> Result<Upload<'_>, Failure> {
-        let recipients = self.packing.recipients.clone().unwrap_or_default();
-        let (mut entry, packer) =
-            (Entry::new(self.uid.clone(), optional("CLUSTER_NAME"), recipients), self.packing.begin()?);
-        entry.recovery = number("RECOVERY").unwrap_or_default();
-        entry.cluster_created_at = optional("CLUSTER_CREATED_AT").and_then(|time| time.parse().ok());
-        let root_ca =
-            optional("KUBE_ROOT_CA").map(|ca| ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()));
-        entry.origin = root_ca.and_then(|hash| hash.as_ref().first_chunk().copied()).map(u32::from_be_bytes);
-        entry.client_tls = optional("CLUSTER_CLIENT_TLS");
-        entry.auth = env().is_true("CLUSTER_AUTH");
-        if let Some(spec) = optional("CLUSTER_SPEC") {
+    pub(crate) async fn begin(&self, origin: Option<Origin>, size: u64) -> Result<Upload<'_>, Failure> {
+        let (recipients, environment) = (self.packing.recipients.clone().unwrap_or_default(), &self.settings.environment);
+        let (mut entry, packer) = (Entry::new(self.uid.clone(), None, recipients), Packer::begin(&self.packing)?);
+        if let Some(Origin { cluster, created_at, recovery, client_tls, has_auth }) = origin {
+            (entry.cluster, entry.cluster_created_at, entry.recovery) = (Some(cluster), created_at, recovery);
+            (entry.client_tls, entry.auth) = (Some(client_tls), has_auth);
+        }
+        let root_ca = environment.get(variables::KUBE_ROOT_CA);
+        let hash = root_ca.map(|ca| ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()));
+        entry.origin = hash.and_then(|hash| hash.as_ref().first_chunk().copied()).map(u32::from_be_bytes);
+        if let Some(spec) = environment.get(variables::CLUSTER_SPEC) {
             entry.set_spec(&spec, &self.packing)?;
         }
         let sink = self.location.write(&self.uid, if self.packing.compressed { 0 } else { size }).await?;
@@ -110,7 +114,7 @@ impl Upload<'_> {
             entry.artifact = Artifact {
                 uri: destination.location.uri(),
                 size_bytes: stored + rest.len() as u64,
-                unpacked_bytes: Some(written.size_bytes).filter(|_| !destination.packing.is_plain()),
+                unpacked_bytes: Some(written.size_bytes).filter(|_| destination.packing != Packing::default()),
                 ..written
             };
             sink.write(rest).await?;
@@ -118,9 +122,9 @@ impl Upload<'_> {
             if destination.location.find().await?.is_some() {
                 return Err(location::created_meanwhile(&entry.artifact.uri));
             }
-            let listed = async { entry.write(&*location::folder(env()).await?, &destination.file).await };
+            let listed = async { entry.write(&*location::folder(&destination.settings).await?, &destination.file).await };
             match listed.await {
-                Err(failure) if !destination.needs_entry() => {
+                Err(failure) if !destination.needs_entry => {
                     let _ =
                         writeln!(std::io::stderr(), "the snapshot gets no entry in the catalog: {failure}");
                     Ok(())

@@ -2,12 +2,13 @@
 
 use std::{fs::File, path::Path};
 
-use etcd_operator_core::{termination_message::OLDER_USERS, time::Time};
+use etcd_operator_core::time::Time;
 
 use crate::{
     bolt,
     catalog::{chains::Run, search},
     failure::Failure,
+    fetch::Fetched,
     location::Folder,
     segment::AUTH_INTERVAL,
     time::show,
@@ -20,26 +21,28 @@ pub(crate) fn revision(database: &Path) -> u64 {
     revision.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes)
 }
 
-/// The sentences for a `database` that has the users of the time `taken`, and the keys of the time `target`.
+/// Adds to `fetched` that its `database` has the users of the time `taken`, and the keys of the time `target`.
 pub(crate) async fn describe(
+    fetched: &mut Fetched,
     folder: &dyn Folder,
     run: &Run,
     database: &Path,
     taken: Time,
     target: Time,
-) -> Result<String, Failure> {
+) -> Result<(), Failure> {
     let restored = revision(database);
     let is_newer = async |number: u64| match search::header(folder, &run.chain, number).await {
         Err(Failure::Permanent(_)) => Ok(false),
         header => header.map(|header| header.auth_revision > restored),
     };
     let noticed = target + AUTH_INTERVAL;
-    let changed = is_newer(*run.numbers.end()).await?
+    fetched.has_older_users = is_newer(*run.numbers.end()).await?
         && is_newer(run.find(folder, noticed, |end| end.time >= noticed).await?).await?;
-    let age = format!(". Users and roles are those of {}", show(taken));
-    Ok(match (changed, restored) {
-        (true, _) => format!("{age}. {OLDER_USERS}"),
-        (false, 0) => String::new(),
-        (false, _) => age,
-    })
+    if fetched.has_older_users || restored > 0 {
+        fetched.remarks += &format!(". Users and roles are those of {}", show(taken));
+    }
+    if fetched.has_older_users {
+        fetched.remarks += ". Later changes of users, passwords or roles are missing";
+    }
+    Ok(())
 }

@@ -4,50 +4,63 @@
 //! The agent does not log in, so it does not need the root password of that time. `etcdutl snapshot status` is not run,
 //! because its errors contain stored values. There is no timeout here: the operator deletes a Pod that takes too long.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::Path, time::Duration};
+
+use etcd_operator_task::{Member, Verify};
 
 use crate::{
     catalog::{Catalog, entry::Entry, plan::Plan, search::unusable},
+    environment::Environment,
     export,
     failure::Failure,
     fetch::{Fetched, fetch},
-    local_etcd, location,
-    restore::{remove, restore_from},
-    settings::{env, number, optional, required},
-    upload::Destination,
+    local_etcd::{self, LocalEtcd},
+    location,
+    restore::{Volume, remove},
+    settings::{PrivateKeys, Settings},
 };
 
 /// How often, and how long apart, the segments up to a new snapshot are looked for. They take up to a minute.
 const WAIT: (u32, Duration) = (15, Duration::from_secs(5));
 
-/// Verifies the snapshot that the environment names.
-pub(crate) async fn verify() -> Result<String, Failure> {
-    let Destination { location, file, .. } = Destination::open()?;
-    let checksum = optional("SNAPSHOT_CHECKSUM");
-    let uri = run(async |path| fetch(&location, env(), checksum.as_deref(), path).await).await?;
+/// Verifies a snapshot.
+pub(crate) async fn verify(task: Verify, environment: &Environment) -> Result<String, Failure> {
+    let Verify { store, file, checksum, previous_file, private_keys, member, port } = task;
+    let private_keys = private_keys.as_ref().map(PrivateKeys::read);
+    let settings = Settings { private_keys, ..Settings::new(store, environment.clone()) };
+    let (location, scratch) = (location::destination(&settings, &file)?, Scratch { member, port, environment });
+    let uri = scratch.run(async |path| fetch(&location, &settings, checksum.as_deref(), path).await).await?;
     let verified = format!("{uri} is verified: etcd runs on its data");
-    let Some(previous) = optional("SNAPSHOT_PREVIOUS_FILE") else { return Ok(verified) };
-    Ok(format!("{verified}. {}", segments(&previous, &file).await?))
+    let Some(previous) = previous_file else { return Ok(verified) };
+    Ok(format!("{verified}. {}", segments(&scratch, &settings, &previous, &file).await?))
 }
 
-/// Starts etcd on what `obtain` writes, and returns where that is from.
-async fn run(obtain: impl AsyncFnOnce(&Path) -> Result<Fetched, Failure>) -> Result<String, Failure> {
-    let data = PathBuf::from(required("ETCD_DATA_DIR")?);
-    // Left by the check before, or by an earlier attempt.
-    remove(&data.join("member"))?;
-    let restored = restore_from(&data, async |path| obtain(path).await.map(Some)).await?;
-    let source = restored.map(|fetched| fetched.source).unwrap_or_default();
-    local_etcd::start_and_check(&data, number("ETCD_CLIENT_PORT")?, &source, async { Ok(()) }).await?;
-    Ok(source)
+/// The temporary member.
+struct Scratch<'a> {
+    member: Member,
+    port: u16,
+    environment: &'a Environment,
+}
+
+impl Scratch<'_> {
+    /// Starts etcd on what `obtain` writes, and returns where that is from.
+    async fn run(&self, obtain: impl AsyncFnOnce(&Path) -> Result<Fetched, Failure>) -> Result<String, Failure> {
+        let Self { member, port, environment } = self;
+        // Left by the check before, or by an earlier attempt.
+        remove(&member.data_dir.join("member"))?;
+        // With a login, a restore accepts data with authentication on. Nothing logs in here.
+        let volume = Volume { member, in_place: None, has_login: true, environment };
+        let restored = volume.fill(async |path| obtain(path).await.map(Some)).await?;
+        let (source, etcd) = (restored.map(|it| it.source).unwrap_or_default(), LocalEtcd::new(&member.name, environment));
+        local_etcd::start_and_check(&etcd, &member.data_dir, *port, &source, async { Ok(()) }).await?;
+        Ok(source)
+    }
 }
 
 /// Restores the revision of the snapshot `file` from the snapshot `previous`.
-async fn segments(previous: &str, file: &str) -> Result<String, Failure> {
+async fn segments(scratch: &Scratch<'_>, settings: &Settings, previous: &str, file: &str) -> Result<String, Failure> {
     for _ in 0..WAIT.0 {
-        let catalog = Catalog::for_restore(location::folder(env()).await?, env()).await?;
+        let catalog = Catalog::for_restore(location::folder(settings).await?, settings).await?;
         let find = |name: &str| {
             catalog.snapshots.iter().find(|found| found.file == name && found.revision.is_some())
         };
@@ -63,7 +76,7 @@ async fn segments(previous: &str, file: &str) -> Result<String, Failure> {
             let revision = hash.map(|hash| hash.revision).or(own.revision);
             let plan = Plan { bases: vec![previous], revision, run: Some(run), ..Plan::default() };
             let source =
-                self::run(async |path| export::write(&catalog, &plan, env(), hash, path).await).await?;
+                scratch.run(async |path| export::write(&catalog, &plan, settings, hash, path).await).await?;
             let compared = if hash.is_some() { ", with the hash that the cluster computed" } else { "" };
             return Ok(format!("So is {source}{compared}"));
         }

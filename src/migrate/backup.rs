@@ -3,10 +3,11 @@
 use std::{io::Write, path::Path, time::Duration};
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdClusterStatus, EtcdSnapshot, EtcdSnapshotSpec, SnapshotLocation, SnapshotReport,
+    EtcdCluster, EtcdClusterStatus, EtcdSnapshot, EtcdSnapshotSpec, SnapshotLocation,
 };
 use etcd_operator_kubectl::Failure;
-use etcd_operator_kubernetes::resources::snapshot_pod;
+use etcd_operator_kubernetes::resources::{edit_task, snapshot_pod};
+use etcd_operator_task::{Error, Outcome, Task};
 use k8s_openapi::{
     api::{
         apps::v1::Deployment,
@@ -107,13 +108,12 @@ async fn with_agent(
     });
     let mut pod =
         snapshot_pod(&snapshot, &cluster, &[], &image).map_err(|e| Failure::Refused(e.to_string()))?;
-    let variables =
-        pod.spec.iter_mut().flat_map(|spec| &mut spec.containers).flat_map(|c| &mut c.env).flatten();
-    for variable in variables.filter(|variable| variable.name == "ETCD_ENDPOINTS") {
-        let scheme =
-            if cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some()) { "https" } else { "http" };
-        variable.value = Some(format!("{scheme}://{service}.{namespace}.svc:2379"));
-    }
+    let scheme = if cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some()) { "https" } else { "http" };
+    edit_task(&mut pod, |task| {
+        if let Task::Snapshot(snapshot) = task {
+            snapshot.etcd.endpoints = vec![format!("{scheme}://{service}.{namespace}.svc:2379")];
+        }
+    });
     let pods = kube::Api::<Pod>::namespaced(api.0.clone(), namespace);
     if standalone {
         pod.metadata.owner_references = None;
@@ -174,13 +174,11 @@ async fn wait(api: &Api, namespace: &str, name: &str) -> Result<String, Failure>
         let end = states.flatten().find_map(|state| state.terminated.as_ref()?.message.clone());
         let refused =
             |why: String| Err(Failure::Refused(format!("the backup failed: {why}. Nothing was changed")));
-        match end.and_then(|text| serde_json::from_str(&text).ok()) {
-            Some(SnapshotReport::Stored(artifact)) => return Ok(artifact.uri),
-            Some(SnapshotReport::Refused(why)) => return refused(why),
-            // The agent retries on its own.
-            Some(SnapshotReport::Failed(why)) if began.elapsed() > Duration::from_secs(120) => {
-                return refused(why);
-            }
+        // The agent retries on its own.
+        let is_late = began.elapsed() > Duration::from_secs(120);
+        match end.as_deref().and_then(Outcome::read) {
+            Some(Outcome::Stored(artifact)) => return Ok(artifact.uri),
+            Some(Outcome::Failed(Error { cause, message })) if cause.is_final() || is_late => return refused(message),
             _ => sleep(POLL_INTERVAL).await,
         }
     }
@@ -232,10 +230,10 @@ mod tests {
         let (saved, pod) =
             tokio::join!(with_agent(&api, &options, &location, "tenant-db-migration-1", all), agent);
         assert_eq!(saved.unwrap(), "file:///snapshot/data/a.db");
-        let env = pod["spec"]["containers"][0]["env"].as_array().unwrap();
-        let value = |name: &str| env.iter().find(|v| v["name"] == name).map(|v| v["value"].clone());
-        assert_eq!(value("ETCD_ENDPOINTS"), Some(json!("http://db.tenant.svc:2379")));
-        assert_eq!(value("ETCD_CLUSTER_ID"), Some(json!("00000000000000c1")));
+        let task = pod["spec"]["containers"][0]["env"].as_array().unwrap().iter().find(|it| it["name"] == "AGENT_TASK");
+        let task: Value = serde_json::from_str(task.unwrap()["value"].as_str().unwrap()).unwrap();
+        let etcd = json!({"endpoints": ["http://db.tenant.svc:2379"], "cluster_id": "00000000000000c1", "tls": null});
+        assert_eq!(task["Snapshot"]["etcd"], etcd);
         let snapshots = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/tenant/etcdsnapshots";
         assert!(fake.get(&format!("{snapshots}/tenant-db-migration-1")).is_some());
     }

@@ -19,7 +19,7 @@ pub(crate) fn chains<'a>(
     leaf: &'a Certificate,
     intermediates: &'a [Certificate],
     roots: &[&'a Certificate],
-) -> Result<Vec<Chain<'a>>, String> {
+) -> Result<Vec<Chain<'a>>, NoChain> {
     let mut search = Search { intermediates, roots, left: CANDIDATES, found: Vec::new(), problem: None };
     if roots.iter().any(|root| root.der == leaf.der) {
         search.found.push(Chain(vec![leaf]));
@@ -28,12 +28,21 @@ pub(crate) fn chains<'a>(
     if !search.found.is_empty() {
         return Ok(search.found);
     }
-    Err(match search.problem {
+    let is_ca_unknown = search.left > 0 && search.problem.is_none();
+    let why = match search.problem {
         _ if search.left == 0 => "there are too many possible issuers or name constraints to check".to_owned(),
         Some((_, why)) => why,
         None if leaf.is_self_issued() => "the certificate is self-signed and is not in ca.crt".to_owned(),
         None => "the certificate is signed by an unknown CA. ca.crt must have the CA, and tls.crt the intermediate CAs".to_owned(),
-    })
+    };
+    Err(NoChain { why, is_ca_unknown })
+}
+
+/// Why [`chains`] has found none.
+pub(crate) struct NoChain {
+    pub(crate) why: String,
+    /// Whether no trusted CA has the name of an issuer.
+    pub(crate) is_ca_unknown: bool,
 }
 
 struct Search<'a, 'b> {

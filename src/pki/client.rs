@@ -136,19 +136,26 @@ struct Verifier {
 }
 
 impl Verifier {
-    fn verify(&self, leaf: &[u8], rest: &[CertificateDer<'_>], host: &str, now: u64) -> Result<(), String> {
-        let leaf = Certificate::parse_presented(leaf)?;
-        let rest: Vec<_> =
-            rest.iter().map(|der| Certificate::parse_presented(der)).collect::<Result<_, _>>()?;
+    fn verify(&self, leaf: &[u8], rest: &[CertificateDer<'_>], host: &str, now: u64) -> Result<(), Error> {
+        let leaf = Certificate::parse_presented(leaf).map_err(untrusted)?;
+        let rest = rest.iter().map(|der| Certificate::parse_presented(der));
+        let rest: Vec<_> = rest.collect::<Result<_, _>>().map_err(untrusted)?;
         let roots: Vec<_> = self.roots.iter().filter_map(|der| Certificate::parse(der).ok()).collect();
         let roots: Vec<_> = roots.iter().collect();
         let serving = Purpose { server: true, client: false };
-        chains(&leaf, &rest, &roots)
+        let found = match chains(&leaf, &rest, &roots) {
+            // A store's CAs are not only in ca.crt, so its client has its own advice for this error.
+            Err(none) if none.is_ca_unknown && self.webpki.is_some() => {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+            found => found.map_err(|none| none.why),
+        };
+        found
             .and_then(|found| {
                 usable_chains(found, |chain| chain.problem(serving).or_else(|| chain.problem_at(now)))
             })
-            .map_err(|why| self.hidden.iter().fold(why, |why, hidden| format!("{why}. {hidden}")))?;
-        if leaf.covers(host) { Ok(()) } else { Err(format!("the certificate is not valid for {host}")) }
+            .map_err(|why| untrusted(self.hidden.iter().fold(why, |why, hidden| format!("{why}. {hidden}"))))?;
+        if leaf.covers(host) { Ok(()) } else { Err(untrusted(format!("the certificate is not valid for {host}"))) }
     }
 }
 
@@ -190,7 +197,7 @@ impl ServerCertVerifier for Verifier {
         {
             return Ok(verified);
         }
-        self.verify(leaf, rest, &name.to_str(), now.as_secs()).map_err(untrusted)?;
+        self.verify(leaf, rest, &name.to_str(), now.as_secs())?;
         Ok(ServerCertVerified::assertion())
     }
 

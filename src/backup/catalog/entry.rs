@@ -3,38 +3,16 @@
 use std::{collections::BTreeSet, io};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use etcd_operator_task::{Artifact, ClientTlsMode, Packing};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{failure::Failure, keys::Identities, location::Folder, pack::Packing, time};
+use crate::{failure::Failure, keys::Identities, location::Folder, pack::Packer, time};
 
 const VERSION: u32 = 1;
 /// Sixteen post-quantum keys and the largest spec take half of it.
 const LARGEST: usize = 512 << 10;
-
-/// `SnapshotArtifact` in src/api/snapshot.rs.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Artifact {
-    pub(crate) uri: String,
-    pub(crate) size_bytes: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unpacked_bytes: Option<u64>,
-    pub(crate) checksum: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) keys: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) etcd_version: Option<String>,
-    #[serde(rename = "clusterID", skip_serializing_if = "Option::is_none")]
-    pub(crate) cluster_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) auth_revision: Option<u64>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) corrupt_alarm: bool,
-}
 
 /// What etcd's HashKV has answered.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -67,9 +45,9 @@ pub(crate) struct Entry {
     pub(crate) recipients: Vec<String>,
     #[serde(rename = "hashKV", skip_serializing_if = "Option::is_none")]
     pub(crate) hash_kv: Option<HashKv>,
-    /// `None`, `Server` or `Mutual`: what the cluster's client port asked for. Absent if that is not known.
+    /// What the cluster's client port asked for. Absent if that is not known.
     #[serde(rename = "clientTLS", skip_serializing_if = "Option::is_none")]
-    pub(crate) client_tls: Option<String>,
+    pub(crate) client_tls: Option<ClientTlsMode>,
     /// Whether the cluster had authentication. Only for the file of a prefix: a database says so itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) auth: bool,
@@ -121,7 +99,7 @@ impl Entry {
             self.cluster_spec = serde_json::from_str(spec).ok();
             return Ok(());
         }
-        let mut packer = Packing { compressed: false, ..packing.clone() }.begin()?;
+        let mut packer = Packer::begin(&Packing { compressed: false, ..packing.clone() })?;
         packer.write(spec.as_bytes())?;
         self.encrypted_cluster_spec = Some(STANDARD.encode(packer.finish()?));
         Ok(())

@@ -114,9 +114,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_stored_marker_of_format_1_is_found() {
-        let mut settings = Settings::default();
         let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/stored/e0040595/backups");
-        settings.set("PVC_MOUNT_PATH", sample);
+        let settings = Settings::of_directory(sample);
         let folder = location::folder(&settings).await.unwrap();
         let chain = chains::names(&*folder).await.unwrap().remove(0);
         let found = folder.page(&markers(&chain), 0).await.unwrap();

@@ -1,6 +1,7 @@
 //! Keeps a restore from serving data to clients that its cluster would have refused.
 
 use etcd_operator_core::time::Time;
+use etcd_operator_task::ClientTlsMode;
 
 use super::{
     Catalog, StoredSnapshot,
@@ -12,20 +13,15 @@ use crate::{
     failure::Failure,
     location::{self, Location},
     segment::Header,
-    settings::Settings,
+    settings::{Clients, Settings},
 };
-
-/// The client TLS of the cluster that is restored into. Absent if the request accepts less protection.
-const OWN: &str = "RESTORE_CLIENT_TLS";
-/// What a client port can ask for, weakest first.
-const MODES: [&str; 3] = ["None", "Server", "Mutual"];
 
 /// How a cluster protected the data in its backup.
 #[derive(Debug, Clone, Default)]
 pub struct Protection {
     pub(crate) cluster_id: Option<String>,
-    /// `None`, `Server` or `Mutual`. Absent if the backup does not say.
-    pub client_tls: Option<String>,
+    /// None if the backup does not say.
+    pub client_tls: Option<ClientTlsMode>,
     /// Whether the data was written under authentication that the data itself does not turn on.
     pub has_auth: bool,
     /// Whether the data has writes that are newer than any record of their protection. They count as written under mTLS.
@@ -34,14 +30,14 @@ pub struct Protection {
 
 impl Protection {
     pub(crate) fn of(entry: &Entry) -> Self {
-        let (cluster_id, client_tls) = (entry.artifact.cluster_id.clone(), entry.client_tls.clone());
+        let (cluster_id, client_tls) = (entry.artifact.cluster_id.clone(), entry.client_tls);
         Self { cluster_id, client_tls, has_auth: entry.auth, is_assumed: false }
     }
 
     /// From the entry beside the `source` that the settings name. Nothing is known without one, or with credentials for only the
     /// file itself.
     pub(crate) async fn of_source(source: &dyn Location, settings: &Settings) -> Result<Self, Failure> {
-        if settings.optional(OWN).is_none() {
+        if settings.destination.is_none() {
             return Ok(Self::default());
         }
         let (folder, file) = location::folder_of_source(settings).await?;
@@ -58,32 +54,28 @@ impl Protection {
     }
 
     /// Takes over this client TLS if it is stronger. Returns whether it is.
-    fn raise(&mut self, client_tls: &str) -> bool {
-        let rank = |mode: &str| MODES.iter().position(|known| *known == mode).unwrap_or(MODES.len());
-        let is_stronger = self.client_tls.as_deref().is_none_or(|own| rank(own) < rank(client_tls));
-        if is_stronger {
-            self.client_tls = Some(client_tls.to_owned());
-        }
+    fn raise(&mut self, client_tls: ClientTlsMode) -> bool {
+        let is_stronger = self.client_tls < Some(client_tls);
+        self.client_tls = self.client_tls.max(Some(client_tls));
         is_stronger
     }
 
     /// Fails if the cluster that the settings describe has less. `source` names the backup.
     pub(crate) fn check(&self, source: &str, settings: &Settings) -> Result<(), Failure> {
         const TLS: &str = "spec.tls.client, for example to selfSigned";
-        let has_login = settings.optional("ETCD_USERNAME").is_some();
-        let (had, has, field) = match (self.client_tls.as_deref(), settings.optional(OWN).as_deref()) {
-            // The cluster has given up that protection since, and serves this data already.
-            _ if self.cluster_id.is_some() && self.cluster_id == settings.optional("RESTORE_REPLACES") => {
-                return Ok(());
-            }
-            (Some("Server" | "Mutual"), Some("None")) => ("TLS", "in plaintext", TLS),
-            (Some("Mutual"), Some("Server")) if !has_login => ("mTLS", "to every client", TLS),
-            (_, Some(_)) if self.has_auth && !has_login => {
-                ("authentication", "without a login", "spec.auth.enabled")
-            }
+        let Some(Clients { tls, has_login, cluster_id }) = &settings.destination else { return Ok(()) };
+        // The cluster has given up that protection since, and serves this data already.
+        if cluster_id.is_some() && *cluster_id == self.cluster_id {
+            return Ok(());
+        }
+        let lacks_tls = self.client_tls.is_some_and(|had| tls.exposes(had, *has_login));
+        let (had, has, field) = match tls {
+            ClientTlsMode::None if lacks_tls => ("TLS", "in plaintext", TLS),
+            _ if lacks_tls => ("mTLS", "to every client", TLS),
+            _ if self.has_auth && !has_login => ("authentication", "without a login", "spec.auth.enabled"),
             _ => return Ok(()),
         };
-        let from = if self.is_assumed && field == TLS {
+        let from = if self.is_assumed && lacks_tls {
             format!(
                 "has writes that are newer than its recorded spec, so they may be from a cluster with {had}"
             )
@@ -121,20 +113,20 @@ impl Catalog {
             let is_recorded = found.protection.client_tls.is_some();
             is_recorded && run.span.shares_history(&found.base()) && found.revision >= Some(revision)
         };
-        let (client_tls, has_later_auth) = match (&header.client_tls, self.snapshots.iter().find(is_later)) {
-            (Some(own), _) => (Some(own.clone()), false),
-            (None, Some(later)) => (later.protection.client_tls.clone(), later.auth_revision.is_some()),
+        let (client_tls, has_later_auth) = match (header.client_tls, self.snapshots.iter().find(is_later)) {
+            (Some(own), _) => (Some(own), false),
+            (None, Some(later)) => (later.protection.client_tls, later.auth_revision.is_some()),
             (None, None) => {
                 let last = read(*run.numbers.end()).await?;
-                (last.client_tls.clone(), has_auth(&last))
+                (last.client_tls, has_auth(&last))
             }
         };
         protection.has_auth |= (has_auth(&header) || has_later_auth) && base.auth_revision.is_none();
         match client_tls {
-            Some(client_tls) => _ = protection.raise(&client_tls),
+            Some(client_tls) => _ = protection.raise(client_tls),
             // A backup without any record has no spec that could be trusted too far.
             None if protection.client_tls.is_none() => {}
-            None => protection.is_assumed = protection.raise("Mutual"),
+            None => protection.is_assumed = protection.raise(ClientTlsMode::Mutual),
         }
         Ok(protection)
     }
@@ -146,26 +138,22 @@ mod tests {
 
     #[test]
     fn data_is_refused_only_where_it_is_known_to_lose_its_protection() {
-        for (had, variables, is_allowed) in [
-            (Some("Mutual"), &[(OWN, "None")][..], false),
-            (Some("Server"), &[(OWN, "None"), ("ETCD_USERNAME", "root")], false),
-            (Some("Mutual"), &[(OWN, "Server")], false),
-            (Some("Mutual"), &[(OWN, "None"), ("RESTORE_REPLACES", "bb")], false),
-            (Some("Mutual"), &[(OWN, "None"), ("RESTORE_REPLACES", "aa")], true),
-            (Some("Mutual"), &[(OWN, "Server"), ("ETCD_USERNAME", "root")], true),
-            (Some("Server"), &[(OWN, "Server")], true),
-            (Some("Mutual"), &[], true),
-            (Some("None"), &[(OWN, "None")], true),
-            (None, &[(OWN, "None")], true),
-        ] {
-            let mut settings = Settings::default();
-            variables.iter().for_each(|(name, value)| settings.set(name, value));
-            let protection = Protection {
-                cluster_id: Some("aa".into()),
-                client_tls: had.map(str::to_owned),
-                ..Protection::default()
-            };
-            assert_eq!(protection.check("file", &settings).is_ok(), is_allowed, "{had:?} {variables:?}");
+        use ClientTlsMode::{Mutual, None as Plain, Server};
+        let into = |tls, has_login, id: &str| Some(Clients { tls, has_login, cluster_id: Some(id.to_owned()) });
+        for (row, (had, destination, is_allowed)) in [
+            (Some(Mutual), into(Plain, false, "bb"), false),
+            (Some(Server), into(Plain, true, "bb"), false),
+            (Some(Mutual), into(Server, false, "bb"), false),
+            (Some(Mutual), into(Plain, false, "aa"), true),
+            (Some(Mutual), into(Server, true, "bb"), true),
+            (Some(Server), into(Server, false, "bb"), true),
+            (Some(Mutual), None, true),
+            (Some(Plain), into(Plain, false, "bb"), true),
+            (None, into(Plain, false, "bb"), true),
+        ].into_iter().enumerate() {
+            let settings = Settings { destination, ..Settings::of_directory("") };
+            let protection = Protection { cluster_id: Some("aa".into()), client_tls: had, ..Protection::default() };
+            assert_eq!(protection.check("file", &settings).is_ok(), is_allowed, "row {row}");
         }
     }
 }

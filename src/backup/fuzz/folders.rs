@@ -93,9 +93,7 @@ fn read(
 }
 
 async fn export_all(folder: &Path, targets: &[&str]) -> Vec<Result<String, Failure>> {
-    let mut settings = Settings::default();
-    settings.set("SNAPSHOT_DEST_KIND", "pvc");
-    settings.set("PVC_MOUNT_PATH", folder);
+    let settings = Settings::of_directory(folder);
     let catalog = Catalog::read(&settings).await.unwrap();
     assert!(catalog.windows().iter().all(|(_, window)| window.from.revision <= window.to.revision));
     let mut results = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use etcd_operator_task::{Azure, variables};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use url::{Host, Url};
 
@@ -9,7 +10,7 @@ use super::{
     client::{self, Connector, Service},
     objects::Objects,
 };
-use crate::{failure::Failure, settings::Settings};
+use crate::{environment::{Environment, trim, trimmed}, failure::Failure};
 
 const SERVICE: Service = Service {
     // Azure takes no hyphens here.
@@ -35,18 +36,19 @@ const IDENTITY: [(&str, AzureConfigKey); 4] = [
     ("AZURE_AUTHORITY_HOST", AzureConfigKey::AuthorityHost),
 ];
 
-pub(super) fn container(settings: &Settings) -> Result<Objects, Failure> {
-    let name = |variable: &str, field: &str| {
-        let name = settings.trimmed(variable).unwrap_or_default().to_ascii_lowercase();
+pub(super) fn container(at: &Azure, environment: &Environment) -> Result<Objects, Failure> {
+    let Azure { account, container, endpoint, key: _ } = at;
+    let name = |typed: &str, field: &str| {
+        let name = trim(typed).to_ascii_lowercase();
         let valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-$".contains(c));
         let bad =
             || Failure::Permanent(format!("azure.{field} {name:?} is not a name. Write the name alone"));
         if valid { Ok(name.clone()) } else { Err(bad()) }
     };
-    let (account, container) = (name("AZURE_ACCOUNT", "account")?, name("AZURE_CONTAINER", "container")?);
-    let typed = settings.trimmed("AZURE_ENDPOINT").unwrap_or_else(|| format!("{account}{}", DOMAINS[0]));
+    let (account, container) = (name(account, "account")?, name(container, "container")?);
+    let typed = trimmed(endpoint.as_deref()).unwrap_or_else(|| format!("{account}{}", DOMAINS[0]));
     let endpoint = client::endpoint(&typed, "azure.endpoint")?;
-    let (client, provider) = client::build(settings, &endpoint, &SERVICE)?;
+    let (client, provider) = client::build(environment, &endpoint, &SERVICE)?;
     let builder = MicrosoftAzureBuilder::new()
         .with_account(&account)
         .with_container_name(&container)
@@ -54,7 +56,7 @@ pub(super) fn container(settings: &Settings) -> Result<Objects, Failure> {
         .with_retry(client::retries())
         .with_http_connector(Connector(client));
     // The kubelet reads a corrected Secret for the next attempt.
-    let store = with_credentials(builder, settings, &endpoint)?.build().map_err(|_| {
+    let store = with_credentials(builder, environment, &endpoint)?.build().map_err(|_| {
         Failure::Transient(
             "AZURE_STORAGE_KEY is not Base64, or AZURE_STORAGE_SAS_TOKEN is not a token".to_owned(),
         )
@@ -65,13 +67,13 @@ pub(super) fn container(settings: &Settings) -> Result<Objects, Failure> {
 /// Never leaves the choice to object_store, which would fall back to the identity of the node.
 fn with_credentials(
     builder: MicrosoftAzureBuilder,
-    settings: &Settings,
+    environment: &Environment,
     endpoint: &Url,
 ) -> Result<MicrosoftAzureBuilder, Failure> {
-    if let Some(key) = settings.trimmed("AZURE_STORAGE_KEY") {
+    if let Some(key) = environment.trimmed(variables::AZURE_KEY) {
         return Ok(builder.with_access_key(key));
     }
-    let builder = if let Some(token) = settings.trimmed("AZURE_STORAGE_SAS_TOKEN") {
+    let builder = if let Some(token) = environment.trimmed(variables::AZURE_TOKEN) {
         builder.with_config(AzureConfigKey::SasKey, token)
     } else {
         let missing = || {
@@ -80,7 +82,7 @@ fn with_credentials(
             Failure::Transient(why.to_owned())
         };
         IDENTITY.into_iter().try_fold(builder, |builder, (name, key)| {
-            Ok(builder.with_config(key, settings.trimmed(name).ok_or_else(missing)?))
+            Ok(builder.with_config(key, environment.trimmed(name).ok_or_else(missing)?))
         })?
     };
     // A key only signs. A token is sent as it is, and the author of a spec must not be able to collect it.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_operator_pki::{PROVIDER, object_store_config};
+use etcd_operator_task::{Trust, variables};
 use http::StatusCode;
 use object_store::{
     ClientOptions, Error, RetryConfig,
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    settings::{Settings, trim},
+    environment::{Environment, trim},
 };
 
 /// Includes the time to send one part.
@@ -28,8 +29,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const RETIRED_KEY: &[&str] = &["KMS.Disabled", "KMS.KMSInvalidState", "KMS.NotFound"];
 
-/// How webpki and our own verifier refuse a certificate of another CA.
-const UNKNOWN_CA: [&str; 4] = ["UnknownIssuer", "CaUsedAsEndEntity", "an unknown CA", "is self-signed"];
+/// rustls's errors for a certificate of another CA.
+const UNKNOWN_CA: [&str; 2] = ["UnknownIssuer", "CaUsedAsEndEntity"];
 
 /// What stores answer about the state of an object, and what that means. The status code alone would blame the credentials.
 const STATES: [(&[&str], &str); 3] = [
@@ -128,28 +129,21 @@ pub(super) fn endpoint(typed: &str, field: &str) -> Result<Url, Failure> {
     url.ok().filter(plain).ok_or_else(bad)
 }
 
-/// What a location says about the certificate of its endpoint.
-pub(super) enum Trust {
-    /// These CAs in PEM, beside the public ones and those of the credentials Secret.
-    Cas(String),
-    AnyCertificate,
-}
-
 pub(super) fn build(
-    settings: &Settings,
+    environment: &Environment,
     endpoint: &Url,
     service: &'static Service,
 ) -> Result<(HttpClient, Provider), Failure> {
-    build_trusting(settings, endpoint, service, &Trust::Cas(String::new()))
+    build_trusting(environment, endpoint, service, &Trust::Usual)
 }
 
 pub(super) fn build_trusting(
-    settings: &Settings,
+    environment: &Environment,
     endpoint: &Url,
     service: &'static Service,
     trust: &Trust,
 ) -> Result<(HttpClient, Provider), Failure> {
-    let proxies = Proxies::read(settings)?;
+    let proxies = Proxies::read(environment)?;
     let proxy = proxies.choose(endpoint).map(|proxy| proxy.origin().ascii_serialization());
     let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
     let unusable = |cause: String| {
@@ -160,21 +154,18 @@ pub(super) fn build_trusting(
     let bad = |error: reqwest::Error| unusable(with_cause(&error));
     // The image has no CA certificates.
     let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
-    let own = settings.optional("STORE_CA").or_else(|| settings.optional("S3_CA")).unwrap_or_default();
+    let own = environment.get(variables::STORE_CA).unwrap_or_default();
+    let more = if let Trust::Cas(more) = trust { more.as_str() } else { "" };
+    let own: String = own.lines().chain(more.lines()).flat_map(|line| [trim(line), "\n"]).collect();
     // reqwest does not look for a provider. It fails if one is installed already.
     let _ = CryptoProvider::clone(&PROVIDER).install_default();
     let builder = reqwest::Client::builder();
-    let builder = match trust {
-        Trust::AnyCertificate => builder.tls_danger_accept_invalid_certs(true),
-        Trust::Cas(more) => {
-            let own: String = own.lines().chain(more.lines()).flat_map(|line| [trim(line), "\n"]).collect();
-            if !own.contains("-----BEGIN CERTIFICATE-----") {
-                builder.tls_certs_only(public.iter().filter_map(|root| Certificate::from_der(root).ok()))
-            } else {
-                builder
-                    .tls_backend_preconfigured(object_store_config(public, own.as_bytes()).map_err(unusable)?)
-            }
-        }
+    let builder = if *trust == Trust::AnyCertificate {
+        builder.tls_danger_accept_invalid_certs(true)
+    } else if own.contains("-----BEGIN CERTIFICATE-----") {
+        builder.tls_backend_preconfigured(object_store_config(public, own.as_bytes()).map_err(unusable)?)
+    } else {
+        builder.tls_certs_only(public.iter().filter_map(|root| Certificate::from_der(root).ok()))
     };
     let client = builder
         .user_agent(concat!("etcd-operator-agent/", env!("CARGO_PKG_VERSION")))

@@ -15,10 +15,11 @@ use std::{fmt::Display, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use etcd_operator_core::time::Time;
+use etcd_operator_task::{Store, Volume};
 use futures::stream::BoxStream;
 
 use self::volume::{Directory, File};
-use crate::{failure::Failure, settings::Settings};
+use crate::{environment::trim, failure::Failure, settings::Settings};
 
 /// Requests for small files that are in flight at once.
 pub(crate) const PARALLEL: usize = 8;
@@ -135,78 +136,45 @@ pub(crate) fn created_meanwhile(file: impl Display) -> Failure {
     Failure::Transient(format!("{file} was created by another writer during the snapshot"))
 }
 
-enum Kind {
-    S3,
-    Azure,
-    Gcs,
-    Pvc,
-}
-
-/// The Go operator's restore Pods do not name the kind.
-fn kind(settings: &Settings) -> Result<Kind, Failure> {
-    match settings.optional("SNAPSHOT_DEST_KIND").as_deref().map(|kind| kind.trim_end_matches("+age")) {
-        None if settings.optional("S3_BUCKET").is_some() => Ok(Kind::S3),
-        Some("s3") => Ok(Kind::S3),
-        Some("azure") => Ok(Kind::Azure),
-        Some("gcs") => Ok(Kind::Gcs),
-        None | Some("pvc") => Ok(Kind::Pvc),
-        Some(other) => {
-            Err(Failure::Permanent(format!("SNAPSHOT_DEST_KIND is {other:?}, not s3, azure, gcs or pvc")))
-        }
-    }
-}
-
 /// The folder of a destination.
-pub(crate) async fn folder(settings: &Settings) -> Result<Arc<dyn Folder>, Failure> {
-    let key = settings.trimmed("OBJECT_KEY").unwrap_or_default();
-    Ok(match kind(settings)? {
-        Kind::S3 => Arc::new(s3::folder(settings).await?),
-        Kind::Azure => Arc::new(azure::container(settings)?.below(&key)?),
-        Kind::Gcs => Arc::new(gcs::bucket(settings)?.below(&key)?),
-        Kind::Pvc => Arc::new(directory(settings)?),
+pub(crate) async fn folder(Settings { store, environment, .. }: &Settings) -> Result<Arc<dyn Folder>, Failure> {
+    Ok(match store {
+        Store::S3(at) => Arc::new(s3::folder(at, environment).await?),
+        Store::Azure(at) => Arc::new(azure::container(at, environment)?.below(trim(&at.key))?),
+        Store::Gcs(at) => Arc::new(gcs::bucket(at, environment)?.below(trim(&at.key))?),
+        Store::Volume(Volume { mount, path }) => Arc::new(Directory::new(mount, path)?),
     })
 }
 
 /// The folder that has the file which a source names, and the name of that file.
 pub(crate) async fn folder_of_source(settings: &Settings) -> Result<(Arc<dyn Folder>, String), Failure> {
-    let variable = match kind(settings)? {
-        Kind::S3 => "S3_KEY",
-        Kind::Azure | Kind::Gcs => "OBJECT_KEY",
-        Kind::Pvc => "PVC_SUBPATH",
-    };
-    let (path, mut settings) = (settings.trimmed(variable).unwrap_or_default(), settings.clone());
-    let (parent, file) = path.rsplit_once('/').unwrap_or(("", &path));
-    settings.set(variable, parent);
+    let mut settings = settings.clone();
+    let path = std::mem::take(settings.store.path_mut());
+    let (parent, file) = trim(&path).rsplit_once('/').unwrap_or(("", trim(&path)));
+    settings.store.path_mut().push_str(parent);
     Ok((folder(&settings).await?, file.to_owned()))
 }
 
-fn directory(settings: &Settings) -> Result<Directory, Failure> {
-    Directory::new(
-        &settings.required("PVC_MOUNT_PATH")?,
-        &settings.optional("PVC_SUBPATH").unwrap_or_default(),
-    )
-}
-
 /// The file of this name in a destination.
-pub(crate) fn destination(settings: &Settings, file: &str) -> Result<Arc<dyn Location>, Failure> {
-    let key = format!("{}/{file}", settings.trimmed("OBJECT_KEY").unwrap_or_default());
-    match kind(settings)? {
-        Kind::S3 => Ok(Arc::new(s3::destination(settings, file)?)),
-        Kind::Azure => azure::container(settings)?.file(&key),
-        Kind::Gcs => gcs::bucket(settings)?.file(&key),
-        Kind::Pvc => directory(settings)?.file(file),
+pub(crate) fn destination(Settings { store, environment, .. }: &Settings, file: &str) -> Result<Arc<dyn Location>, Failure> {
+    let below = |folder: &str| format!("{}/{file}", trim(folder));
+    match store {
+        Store::S3(at) => Ok(Arc::new(s3::destination(at, environment, file)?)),
+        Store::Azure(at) => azure::container(at, environment)?.file(&below(&at.key)),
+        Store::Gcs(at) => gcs::bucket(at, environment)?.file(&below(&at.key)),
+        Store::Volume(Volume { mount, path }) => Directory::new(mount, path)?.file(file),
     }
 }
 
 /// The file that a source names.
-pub(crate) fn source(settings: &Settings) -> Result<Arc<dyn Location>, Failure> {
-    match kind(settings)? {
-        Kind::S3 => Ok(Arc::new(s3::source(settings)?)),
-        Kind::Azure => azure::container(settings)?.file(settings.required("OBJECT_KEY")?.trim()),
-        Kind::Gcs => gcs::bucket(settings)?.file(settings.required("OBJECT_KEY")?.trim()),
-        Kind::Pvc => Ok(Arc::new(File::new(
-            &settings.required("PVC_MOUNT_PATH")?,
-            &settings.required("PVC_SUBPATH")?,
-        )?)),
+pub(crate) fn source(Settings { store, environment, .. }: &Settings) -> Result<Arc<dyn Location>, Failure> {
+    if store.clone().path_mut().is_empty() {
+        return Err(Failure::Permanent("the source names no file. Give it a key or a path, or a target".to_owned()));
+    }
+    match store {
+        Store::S3(at) => Ok(Arc::new(s3::source(at, environment)?)),
+        Store::Azure(at) => azure::container(at, environment)?.file(at.key.trim()),
+        Store::Gcs(at) => gcs::bucket(at, environment)?.file(at.key.trim()),
+        Store::Volume(Volume { mount, path }) => Ok(Arc::new(File::new(mount, path)?)),
     }
 }

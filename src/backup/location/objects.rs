@@ -243,7 +243,7 @@ mod tests {
             answers::Answers,
             client::{self, Connector, Service},
         },
-        settings::Settings,
+        environment::Environment,
     };
 
     /// An empty store that answers each conditional write with this status.
@@ -266,7 +266,7 @@ mod tests {
     fn folder(status: u16) -> Objects {
         const SERVICE: Service = Service { uid: "", forbidden: "", bad_request: "", hints: &[] };
         let endpoint = "https://store.invalid".parse().unwrap();
-        let (_, provider) = client::build(&Settings::default(), &endpoint, &SERVICE).unwrap();
+        let (_, provider) = client::build(&Environment::default(), &endpoint, &SERVICE).unwrap();
         let store = AmazonS3Builder::new()
             .with_bucket_name("b")
             .with_endpoint(endpoint)

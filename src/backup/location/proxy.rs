@@ -6,7 +6,7 @@ use etcd_operator_core::no_proxy;
 use hyper_util::client::proxy::matcher::Matcher;
 use url::Url;
 
-use crate::{failure::Failure, settings::Settings};
+use crate::{environment::Environment, failure::Failure};
 
 /// The variable with the URL of EKS Pod Identity. It is on the node, and gets the Pod's token unencrypted.
 pub(super) const CREDENTIALS_URL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -20,8 +20,8 @@ pub(super) struct Proxies {
 }
 
 impl Proxies {
-    pub(super) fn read(settings: &Settings) -> Result<Self, Failure> {
-        let trimmed = |name: &str| settings.trimmed(name);
+    pub(super) fn read(environment: &Environment) -> Result<Self, Failure> {
+        let trimmed = |name: &str| environment.trimmed(name);
         let either = |name: &str| trimmed(name).or_else(|| trimmed(&name.to_ascii_lowercase()));
         let proxy = |name: &str| {
             let Some(text) = either(name).or_else(|| either("ALL_PROXY")) else { return Ok(None) };

@@ -7,6 +7,7 @@ mod requests;
 
 use std::{fmt::Display, sync::Arc};
 
+use etcd_operator_task::{S3, Trust};
 use object_store::{
     aws::{AmazonS3Builder, AmazonS3ConfigKey},
     client::HttpClient,
@@ -21,10 +22,10 @@ use self::{
 use super::{
     Folder as _,
     bucket::{Bucket, Object},
-    client::{self, Connector, Provider, Service, Trust},
+    client::{self, Connector, Provider, Service},
     objects::Objects,
 };
-use crate::{failure::Failure, settings::Settings};
+use crate::{environment::{Environment, trimmed}, failure::Failure};
 
 const SERVICE: Service = Service {
     // The Go operator uses the same key.
@@ -51,12 +52,11 @@ struct Store {
 }
 
 impl Store {
-    fn open(settings: &Settings) -> Result<Self, Failure> {
-        let bucket = settings.required("S3_BUCKET")?;
-        let force_path_style = settings.is_true("S3_FORCE_PATH_STYLE");
-        let target = Target::parse(&settings.required("S3_ENDPOINT")?, &bucket, force_path_style)?;
-        let region = target.region(settings.trimmed("S3_REGION").as_deref());
-        let builder = credentials::builder(settings, &region)?
+    fn open(at: &S3, environment: &Environment) -> Result<Self, Failure> {
+        let S3 { endpoint, bucket, region, force_path_style, trust, key: _ } = at;
+        let target = Target::parse(endpoint, bucket, *force_path_style)?;
+        let region = target.region(trimmed(region.as_deref()).as_deref());
+        let builder = credentials::builder(environment, &region)?
             .with_retry(client::retries())
             .with_bucket_name(bucket)
             // Not every store supports bulk deletes.
@@ -64,10 +64,10 @@ impl Store {
             // With this, object_store takes the endpoint as it is. In a `Path` it would refuse or drop empty segments.
             .with_virtual_hosted_style_request(true);
         let (client, provider) =
-            client::build_trusting(settings, &target.endpoint, &SERVICE, &read_trust(settings)?)?;
+            client::build_trusting(environment, &target.endpoint, &SERVICE, check_trust(trust)?)?;
         // With a proxy and a CA of their own, the author of a spec could otherwise read the token that is sent to STS.
         // And a status from STS must not be taken for the store's.
-        let (for_credentials, _) = client::build(settings, &target.endpoint, &SERVICE)?;
+        let (for_credentials, _) = client::build(environment, &target.endpoint, &SERVICE)?;
         let store = builder.clone().with_http_connector(Connector(for_credentials)).build();
         let credentials =
             store.map_err(|error| unusable(target.endpoint.as_str(), &error))?.credentials().clone();
@@ -108,43 +108,36 @@ impl Store {
     }
 }
 
-/// `s3.insecureSkipTLSVerify`, or the CAs of `s3.caSecretRef`: their text, or else their file.
-fn read_trust(settings: &Settings) -> Result<Trust, Failure> {
-    if settings.is_true("S3_INSECURE_SKIP_TLS_VERIFY") {
-        return Ok(Trust::AnyCertificate);
-    }
-    // The kubelet updates the file when the Secret is corrected.
-    let bad = |why: &str| Failure::Transient(format!("the Secret key that s3.caSecretRef names {why}"));
-    let bundle = match (settings.optional("S3_CA_BUNDLE"), settings.optional("S3_CA_FILE")) {
-        (Some(text), _) => text.into_bytes(),
-        (None, Some(file)) => std::fs::read(file).map_err(|_| bad("does not exist"))?,
-        (None, None) => return Ok(Trust::Cas(String::new())),
+/// Refuses CAs of `s3.caSecretRef` that cannot be used.
+fn check_trust(trust: &Trust) -> Result<&Trust, Failure> {
+    let why = match trust {
+        // `Settings::new` has replaced a file that can be read.
+        Trust::CaFile(_) => "does not exist",
+        Trust::Cas(text) if !text.contains("-----BEGIN CERTIFICATE-----") => "has no certificate in PEM. Save it as ASCII",
+        _ => return Ok(trust),
     };
-    let text = String::from_utf8_lossy(&bundle).into_owned();
-    if !text.contains("-----BEGIN CERTIFICATE-----") {
-        return Err(bad("has no certificate in PEM. Save it as ASCII"));
-    }
-    Ok(Trust::Cas(text))
+    // The kubelet updates the file when the Secret is corrected.
+    Err(Failure::Transient(format!("the Secret key that s3.caSecretRef names {why}")))
 }
 
 fn unusable(uri: &str, error: &dyn Display) -> Failure {
     Failure::Permanent(format!("{uri:?} is not usable: {error}"))
 }
 
-pub(super) fn destination(settings: &Settings, file: &str) -> Result<Bucket, Failure> {
-    let store = Store::open(settings)?;
-    store.bucket(store.target.destination(&settings.optional("S3_KEY").unwrap_or_default(), file)?)
+pub(super) fn destination(at: &S3, environment: &Environment, file: &str) -> Result<Bucket, Failure> {
+    let store = Store::open(at, environment)?;
+    store.bucket(store.target.destination(&at.key, file)?)
 }
 
-pub(super) fn source(settings: &Settings) -> Result<Bucket, Failure> {
-    let store = Store::open(settings)?;
-    store.bucket(store.target.source(&settings.required("S3_KEY")?)?)
+pub(super) fn source(at: &S3, environment: &Environment) -> Result<Bucket, Failure> {
+    let store = Store::open(at, environment)?;
+    store.bucket(store.target.source(&at.key)?)
 }
 
 /// The folder in the first spelling of the bucket that the store knows.
-pub(super) async fn folder(settings: &Settings) -> Result<Objects, Failure> {
-    let store = Store::open(settings)?;
-    let prefix = store.target.prefix(&settings.optional("S3_KEY").unwrap_or_default())?;
+pub(super) async fn folder(at: &S3, environment: &Environment) -> Result<Objects, Failure> {
+    let store = Store::open(at, environment)?;
+    let prefix = store.target.prefix(&at.key)?;
     let open = |(uri, url): (String, String)| {
         let client = Connector(store.client.clone());
         let root = store.at(&url, &prefix, &uri)?.with_http_connector(client).build();
@@ -195,17 +188,18 @@ mod tests {
     #[tokio::test]
     async fn the_parts_of_a_snapshot_are_hashed_for_the_signature_only_without_tls() {
         for (endpoint, is_hashed) in [("http://store.example", true), ("https://store.example", false)] {
-            let mut settings = Settings::default();
-            for name in ["S3_BUCKET", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
-                settings.set(name, "any");
+            let mut environment = Environment::default();
+            for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
+                environment.set(name, "any");
             }
-            settings.set("S3_ENDPOINT", endpoint);
-            let (store, signatures) = (Store::open(&settings).unwrap(), Signatures::default());
+            let (endpoint, bucket, key) = (endpoint.to_owned(), "any".to_owned(), String::new());
+            let at = S3 { endpoint, bucket, key, region: None, force_path_style: false, trust: Trust::Usual };
+            let (store, signatures) = (Store::open(&at, &environment).unwrap(), Signatures::default());
             let address = store.target.destination("", "a.db").unwrap().remove(0);
             let object = store.object(address, HttpClient::new(signatures.clone())).unwrap();
             let mut upload = object.uploads.unwrap().put_multipart(&object.file).await.unwrap();
             upload.put_part("data".into()).await.unwrap();
-            assert_eq!(*signatures.0.lock().unwrap(), [is_hashed], "{endpoint}");
+            assert_eq!(*signatures.0.lock().unwrap(), [is_hashed], "{at:?}");
         }
     }
 }

@@ -83,12 +83,12 @@ pub(crate) fn check_space(folder: &Path, free: u64, needed: u64) -> Result<(), F
 
 impl File {
     /// The file `path` below `mount`, and nowhere else.
-    pub(crate) fn new(mount: &str, path: &str) -> Result<Self, Failure> {
+    pub(crate) fn new(mount: impl AsRef<Path>, path: &str) -> Result<Self, Failure> {
         let below = Path::new(path.trim_start_matches('/'));
         if below.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
             return Err(Failure::Permanent(format!("{path:?} is not a path within the volume")));
         }
-        Ok(Self { path: Path::new(mount).join(below) })
+        Ok(Self { path: mount.as_ref().join(below) })
     }
 
     /// A file that the plugin's user has named.

@@ -10,11 +10,12 @@ use etcd_operator_core::{
     kinds::prefix_restore::{Fate, Live, Saved, fate, footprint},
 };
 use etcd_operator_etcd::Keys;
+use etcd_operator_task::ExistingKeys;
 
 use super::{
     etcd_failure,
     record::Start,
-    request::{ExistingKeys, Request},
+    request::Request,
 };
 use crate::{
     failure::Failure,

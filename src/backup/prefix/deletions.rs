@@ -5,25 +5,25 @@ use std::time::Duration;
 use etcd_operator_core::{ids::ClusterId, kinds::windows::Target};
 use tokio::time::{Instant, sleep};
 
+use super::request::Request;
 use crate::{
     catalog::plan::STORED_WITHIN,
     failure::Failure,
     history::{History, Item, Query},
-    settings::{env, number},
+    settings::Settings,
 };
 
-/// Visits each key under `prefix` that was deleted after revision `after`, up to revision `until`. Returns whether the source's folder has
+/// Visits each key under the prefix that was deleted after revision `after`, up to revision `until`. Returns whether the source's folder has
 /// all those revisions of this cluster.
 pub(super) async fn find(
+    Request { settings, prefix, recovery, .. }: &Request,
     cluster: ClusterId,
-    prefix: &str,
     (after, until): (i64, i64),
     mut visit: impl FnMut(&[u8]),
 ) -> Result<bool, Failure> {
-    let (mut settings, recovery) = (env().clone(), number::<u64>("RECOVERY").unwrap_or_default());
-    settings.set("RESTORE_CLUSTER", cluster.to_string());
+    let settings = Settings { cluster: Some(cluster.to_string()), ..settings.clone() };
     let query =
-        Query { prefix: prefix.into(), since: Target::Revision(after + 1), until: Target::Revision(until) };
+        Query { prefix: prefix.as_str().into(), since: Target::Revision(after + 1), until: Target::Revision(until) };
     let deadline = Instant::now() + STORED_WITHIN;
     let history = loop {
         let mut history = match History::open(&settings, query.clone()).await {
@@ -32,7 +32,7 @@ pub(super) async fn find(
         };
         // An earlier run has ended in a gap, or before a recovery.
         let span =
-            history.keep_last_run().filter(|span| span.recovery == recovery && span.from.revision <= after);
+            history.keep_last_run().filter(|span| span.recovery == *recovery && span.from.revision <= after);
         match span {
             Some(span) if span.to.revision >= until => break history,
             // The recorder stores the last writes within its interval.

@@ -10,6 +10,7 @@ use std::{
 
 use etcd_operator_core::kinds::windows::Target;
 use etcd_operator_etcd::{Entry, KeyValue};
+use etcd_operator_task::Artifact;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
@@ -17,18 +18,18 @@ use tokio::task::spawn_blocking;
 use super::file::{Reader, Sum, encode};
 use crate::{
     bolt,
-    catalog::{Catalog, entry::Artifact, plan::Plan, protection::Protection},
+    catalog::{Catalog, plan::Plan, protection::Protection},
     export,
     failure::{Failure, failure, passing},
     location::{self, Location},
     object::{Pair, RECORDS},
     rebuild::{POSITION, survivors::Survivors},
     restore::remove,
-    settings::env,
+    settings::Settings,
     users,
 };
 
-/// Where the keys come from. The environment has its address.
+/// Where the keys come from. The settings have its address.
 pub(super) enum Source {
     Folder(Target),
     Snapshot,
@@ -99,34 +100,34 @@ impl Spool {
 
 impl Extract {
     /// Nothing of a damaged backup is returned. The folder `scratch` holds the unpacked snapshot meanwhile.
-    pub(super) async fn take(source: Source, prefix: &str, scratch: &Path) -> Result<Self, Failure> {
+    pub(super) async fn take(source: Source, settings: &Settings, prefix: &str, scratch: &Path) -> Result<Self, Failure> {
         let (path, database) = (scratch.join("keys"), scratch.join("snapshot.db"));
         [&database, &export::scratch(&database)].into_iter().try_for_each(|earlier| remove(earlier))?;
         let unwritable = |error| failure("write", &path, &error);
         let file = BufWriter::new(File::create(&path).map_err(unwritable)?);
         let mut spool = Spool { file, hash: Sha256::new(), count: 0 };
         if let Source::PrefixFile(location) | Source::ExactFile(location, _) = &source {
-            Protection::of_source(&**location, env()).await?.check(&location.uri(), env())?;
+            Protection::of_source(&**location, settings).await?.check(&location.uri(), settings)?;
         }
         let (mut exact, mut protection) = (None, Protection::default());
         let (uri, revision, fetched) = match source {
             Source::Folder(target) => {
                 let mut catalog =
-                    Catalog::for_restore(location::folder(env()).await.map_err(passing)?, env()).await?;
+                    Catalog::for_restore(location::folder(settings).await.map_err(passing)?, settings).await?;
                 catalog.choose_cluster(target)?;
                 let plan = Plan { prefix: prefix.into(), ..catalog.plan(target).await? };
-                let fetched = export::write(&catalog, &plan, env(), None, &database).await?;
+                let fetched = export::write(&catalog, &plan, settings, None, &database).await?;
                 protection.cluster_id =
                     plan.bases.first().and_then(|base| base.protection.cluster_id.clone());
                 (catalog.uri(), plan.revision, Some(fetched))
             }
             Source::Snapshot => {
                 let fetched;
-                (fetched, protection) = export::fetch_source(&database).await?;
+                (fetched, protection) = export::fetch_source(settings, &database).await?;
                 (fetched.source.clone(), None, Some(fetched))
             }
             Source::PrefixFile(location) => {
-                let mut reader = Reader::open(&location).await?;
+                let mut reader = Reader::open(&location, settings).await?;
                 while let Some(Entry { key, value, lease, .. }) = reader.entry(prefix).await? {
                     let pair = Pair { key: key.into(), value: value.into(), lease };
                     spool.add(&pair.encode_to_vec()).map_err(unwritable)?;
@@ -134,7 +135,7 @@ impl Extract {
                 (reader.finish().await?.uri, None, None)
             }
             Source::ExactFile(location, uid) => {
-                let mut reader = Reader::open(&location).await?;
+                let mut reader = Reader::open(&location, settings).await?;
                 let (mut lasting, mut ttls) = (Sum::default(), HashMap::new());
                 while let Some(mut entry) = reader.entry(prefix).await? {
                     if entry.lease == 0 {
@@ -159,7 +160,7 @@ impl Extract {
             fetched.check().await?;
             // The keys leave the database, and so its users and roles.
             protection.has_auth = users::revision(&database) > 0;
-            protection.check(&fetched.source, env())?;
+            protection.check(&fetched.source, settings)?;
             spool = added
                 .map_err(io::Error::other)
                 .flatten()

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use etcd_operator_etcd::{Entry, LARGEST_ENTRY};
+use etcd_operator_task::Artifact;
 use futures::StreamExt;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    catalog::entry::Artifact,
     failure::Failure,
     integrity::{IntegrityError, Kind, PREFIX_MAGIC, recognise},
     location::{Chunks, Location},
-    settings::env,
+    settings::Settings,
     unpack,
 };
 
@@ -86,8 +86,8 @@ pub(crate) async fn check(uri: String, chunks: Chunks) -> Result<Artifact, Failu
 }
 
 /// Whether the file is the snapshot of a whole cluster, by its first bytes.
-pub(super) async fn is_database(location: &Arc<dyn Location>) -> Result<bool, Failure> {
-    let first = unpack::open(location, env()).await?.chunks.next().await.transpose()?;
+pub(super) async fn is_database(location: &Arc<dyn Location>, settings: &Settings) -> Result<bool, Failure> {
+    let first = unpack::open(location, settings).await?.chunks.next().await.transpose()?;
     Ok(recognise(&first.unwrap_or_default()) == Ok(Kind::Database))
 }
 
@@ -103,8 +103,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) async fn open(location: &Arc<dyn Location>) -> Result<Self, Failure> {
-        Self::begin(location.uri(), unpack::open(location, env()).await?.chunks).await
+    pub(super) async fn open(location: &Arc<dyn Location>, settings: &Settings) -> Result<Self, Failure> {
+        Self::begin(location.uri(), unpack::open(location, settings).await?.chunks).await
     }
 
     async fn begin(uri: String, chunks: Chunks) -> Result<Self, Failure> {

@@ -3,14 +3,13 @@
 //! The cluster's keys are read once, at the revision at which the restore began. Each write requires that its key is still as it
 //! was read, so no client's write is lost. A first pass only counts. It is the dry run, and refuses what could not finish.
 
-use std::path::PathBuf;
-
 use etcd_operator_core::kinds::{
     prefix_restore::{Fate, PROGRESS_GROWTH, TOMBSTONE, footprint},
     windows::Target,
 };
 use etcd_operator_etcd::Keys;
-use serde_json::{Value, json};
+use etcd_operator_task::{Artifact, Changes};
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::{
@@ -18,26 +17,25 @@ use super::{
     deletions, etcd_failure,
     extract::{Extract, Source},
     file::{Sum, encode},
-    record::{Changes, Lane, Progress, Record, Stage, Start},
-    request::{Request, connect},
+    record::{Lane, Progress, Record, Stage, Start, Tally as _},
+    request::Request,
     room::{self, Growth},
     writer::{Attempt, Writer},
 };
 use crate::{
     failure::Failure,
     object::is_terminating,
-    settings::{optional, required},
 };
 
-/// Returns a `SnapshotArtifact` with the changes.
+/// Returns the source with the changes.
 pub(super) async fn run(
     request: &Request,
     mut source: Source,
     start: Start,
     record: &mut Record,
-) -> Result<Value, Failure> {
+) -> Result<Artifact, Failure> {
     // Before the backup, which may take longer than etcd keeps that revision.
-    let mut cluster = Cluster::read(request, &connect().await?, start).await?;
+    let mut cluster = Cluster::read(request, &request.connect().await?, start).await?;
     if record.is_unclaimed() {
         request.check_existing(cluster.count_keys())?;
     }
@@ -49,13 +47,13 @@ pub(super) async fn run(
         *target = Target::Revision(*revision);
     }
     let is_folder = matches!(source, Source::Folder(_));
-    let extract = Extract::take(source, &request.prefix, &PathBuf::from(required("SCRATCH_DIR")?)).await?;
+    let extract = Extract::take(source, &request.settings, &request.prefix, &request.scratch).await?;
     // A member may have gone meanwhile.
-    let etcd = connect().await?;
+    let etcd = request.connect().await?;
     if extract.exact.is_none() {
         cluster.leases = Some(etcd.leases().await.map_err(etcd_failure)?);
     }
-    let progress = resume(&etcd, &extract, start, record).await?;
+    let progress = resume(request, &etcd, &extract, start, record).await?;
     let lanes = record.read_lanes(&etcd).await?;
     let is_done = |index: u64| index < progress.done.max(lanes[Lane::number(index)].done);
     let (mut counted, mut growth) = count(request, &extract, &mut cluster, is_done)?;
@@ -63,7 +61,7 @@ pub(super) async fn run(
     if let Some(until) = cluster.hidden_until.filter(|_| counted.returned > 0) {
         let (id, revisions) = (etcd.status.cluster_id, (start.begun, until));
         let is_proven = is_folder
-            && deletions::find(id, &request.prefix, revisions, |key| cluster.mark_deleted(key)).await?;
+            && deletions::find(request, id, revisions, |key| cluster.mark_deleted(key)).await?;
         if !is_proven && progress.needs_proof {
             return Err(hidden_deletions(start));
         }
@@ -87,7 +85,7 @@ pub(super) async fn run(
             request.prefix
         )));
     }
-    record.reach(&etcd, Stage::Done(artifact.clone())).await?;
+    record.reach(&etcd, Stage::Done(Box::new(artifact.clone()))).await?;
     record.delete_lanes(&etcd).await?;
     Ok(artifact)
 }
@@ -102,6 +100,7 @@ fn hidden_deletions(Start { begun, .. }: Start) -> Failure {
 
 /// The progress of the earlier attempts, or that of a first attempt. Fails if they have read another backup.
 async fn resume(
+    request: &Request,
     etcd: &Keys,
     extract: &Extract,
     start: Start,
@@ -121,7 +120,7 @@ async fn resume(
         _ => first,
     };
     if record.is_unclaimed() {
-        let address = format!("{} {}", extract.uri, optional("RESTORE_TARGET").unwrap_or_default());
+        let address = format!("{} {}", extract.uri, request.point.map(|point| point.to_string()).unwrap_or_default());
         record.checksum = checksum.unwrap_or_else(|| json!(format!("{:x}", Sha256::digest(address))));
     } else if progress.content != extract.content || checksum.is_some_and(|own| own != record.checksum) {
         return Err(Failure::Permanent(format!("{} has changed since the restore began", extract.uri)));
@@ -161,14 +160,12 @@ fn count(
     Ok((changes, growth))
 }
 
-/// The `SnapshotArtifact`.
-fn describe(extract: &Extract, changes: Changes) -> Value {
-    let mut artifact = match &extract.exact {
-        Some(exact) => json!(exact.artifact),
-        None => json!({"uri": extract.uri, "revision": extract.revision, "keys": extract.count}),
+fn describe(extract: &Extract, changes: Changes) -> Artifact {
+    let source = match &extract.exact {
+        Some(exact) => exact.artifact.clone(),
+        None => Artifact { uri: extract.uri.clone(), revision: extract.revision, keys: Some(extract.count), ..Artifact::default() },
     };
-    artifact["changes"] = json!(changes);
-    artifact
+    Artifact { changes: Some(changes), ..source }
 }
 
 /// Hash of the keys under the prefix that have no lease.

@@ -1,6 +1,7 @@
 //! Saves the keys of one prefix to a file, and restores a prefix from any backup into a running cluster.
 
 mod cluster;
+#[cfg(target_os = "linux")]
 mod deletions;
 #[cfg(target_os = "linux")]
 mod extract;

@@ -6,6 +6,7 @@
 
 use etcd_operator_core::kinds::prefix_restore::{Fate, overlap};
 use etcd_operator_etcd::{Entry, Keys};
+use etcd_operator_task::{Artifact, Changes};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -15,22 +16,15 @@ use crate::{failure::Failure, object::RECORDS};
 /// Transactions in flight side by side. Stored progress depends on this number.
 pub(super) const LANES: usize = 128;
 
-/// `KeyChanges` in src/api/snapshot.rs.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Changes {
-    pub(super) returned: u64,
-    changed: u64,
-    deleted: u64,
-    unchanged: u64,
-    written_meanwhile: u64,
-    lease_ended: u64,
-    pub(super) terminating: u64,
-    pub(super) revision_before: i64,
+/// The arithmetic of [`Changes`].
+pub(super) trait Tally {
+    fn count(&mut self, fate: Fate);
+
+    fn add(&mut self, other: Self);
 }
 
-impl Changes {
-    pub(super) fn count(&mut self, fate: Fate) {
+impl Tally for Changes {
+    fn count(&mut self, fate: Fate) {
         *match fate {
             Fate::Returns => &mut self.returned,
             Fate::Changes => &mut self.changed,
@@ -41,22 +35,15 @@ impl Changes {
         } += 1;
     }
 
-    /// In the order in which a [`Lane`] stores them.
-    fn counters(&mut self) -> [&mut u64; 7] {
-        [
-            &mut self.returned,
-            &mut self.changed,
-            &mut self.deleted,
-            &mut self.unchanged,
-            &mut self.written_meanwhile,
-            &mut self.lease_ended,
-            &mut self.terminating,
-        ]
+    fn add(&mut self, mut other: Self) {
+        counters(self).into_iter().zip(counters(&mut other)).for_each(|(own, more)| *own += *more);
     }
+}
 
-    pub(super) fn add(&mut self, mut other: Self) {
-        self.counters().into_iter().zip(other.counters()).for_each(|(own, more)| *own += *more);
-    }
+/// In the order in which a [`Lane`] stores them.
+fn counters(changes: &mut Changes) -> [&mut u64; 7] {
+    let Changes { returned, changed, deleted, unchanged, written_meanwhile, lease_ended, terminating, revision_before: _ } = changes;
+    [returned, changed, deleted, unchanged, written_meanwhile, lease_ended, terminating]
 }
 
 /// The progress with those keys of the backup whose index leaves one remainder when divided by [`LANES`]. They are written one
@@ -78,13 +65,13 @@ impl Lane {
 
     /// Only numbers, because etcd's history keeps a version for each restored key.
     fn encode(mut self) -> Vec<u8> {
-        json!([self.done, self.changes.counters().map(|counter| *counter)]).to_string().into_bytes()
+        json!([self.done, counters(&mut self.changes).map(|counter| *counter)]).to_string().into_bytes()
     }
 
     fn decode(entry: &Entry) -> Option<Self> {
-        let (done, counters): (u64, [u64; 7]) = serde_json::from_slice(&entry.value).ok()?;
+        let (done, numbers): (u64, [u64; 7]) = serde_json::from_slice(&entry.value).ok()?;
         let mut changes = Changes::default();
-        changes.counters().into_iter().zip(counters).for_each(|(own, stored)| *own = stored);
+        counters(&mut changes).into_iter().zip(numbers).for_each(|(own, stored)| *own = stored);
         Some(Self { done, changes, revision: entry.revision })
     }
 }
@@ -132,7 +119,7 @@ pub(super) enum Stage {
     /// The keys that differ from the backup are being written.
     Merging(Progress),
     /// Finished, with this result.
-    Done(Value),
+    Done(Box<Artifact>),
     /// A later restore has taken over the prefix.
     Superseded,
 }
@@ -154,7 +141,7 @@ impl Record {
     pub(super) async fn read(
         etcd: &Keys,
         uid: &str,
-        name: Option<String>,
+        name: String,
         prefix: &str,
         created: i64,
     ) -> Result<Self, Failure> {
@@ -165,7 +152,7 @@ impl Record {
                 key,
                 revision: 0,
                 prefix: prefix.to_owned(),
-                name,
+                name: Some(name),
                 created,
                 checksum: Value::Null,
                 stage: Stage::New,
@@ -182,7 +169,7 @@ impl Record {
             (Some("merging"), _) => {
                 Progress::deserialize(&all["progress"]).map_or(Stage::Superseded, Stage::Merging)
             }
-            (Some("done"), _) => Stage::Done(all["artifact"].clone()),
+            (Some("done"), _) => Deserialize::deserialize(&all["artifact"]).map_or(Stage::Superseded, Stage::Done),
             // Also one that cannot be read: nothing is written on a guess.
             _ => Stage::Superseded,
         };

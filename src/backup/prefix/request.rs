@@ -1,58 +1,34 @@
-//! The EtcdPrefixRestore that the environment describes, and the checks that every source shares.
+//! The EtcdPrefixRestore that the agent carries out, and the checks that every source shares.
+
+use std::path::PathBuf;
 
 use etcd_operator_core::kinds::prefix_restore::Limits;
 use etcd_operator_etcd::Keys;
+use etcd_operator_task::{ExistingKeys, Point};
 
 use super::etcd_failure;
-use crate::{
-    failure::Failure,
-    settings::{access, env, number, optional, required},
-};
+use crate::{connection::Connection, failure::Failure, settings::Settings};
 
-/// As in the spec.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ExistingKeys {
-    Refuse,
-    Keep,
-    Replace,
-}
-
+/// The fields are those of [`etcd_operator_task::RestorePrefix`].
 pub(super) struct Request {
+    pub(super) connection: Connection,
+    pub(super) recovery: u64,
+    pub(super) limits: Limits,
+    pub(super) keeps_history: bool,
+    pub(super) settings: Settings,
+    /// None if the source is a file.
+    pub(super) point: Option<Point>,
+    pub(super) scratch: PathBuf,
     pub(super) uid: String,
     pub(super) prefix: String,
     pub(super) existing_keys: ExistingKeys,
     pub(super) keep_writes_after: Option<i64>,
     pub(super) is_dry_run: bool,
-    /// Whether nothing ever compacts the cluster's history.
-    pub(super) keeps_history: bool,
-    pub(super) limits: Limits,
-}
-
-pub(super) async fn connect() -> Result<Keys, Failure> {
-    access()?.keys().await.map_err(etcd_failure)
 }
 
 impl Request {
-    pub(super) fn read(is_dry_run: bool) -> Result<Self, Failure> {
-        Ok(Self {
-            uid: required("RESTORE_UID")?,
-            prefix: required("KEY_PREFIX")?,
-            existing_keys: match optional("EXISTING_KEYS").as_deref() {
-                Some("Replace") => ExistingKeys::Replace,
-                Some("Keep") => ExistingKeys::Keep,
-                _ => ExistingKeys::Refuse,
-            },
-            keep_writes_after: optional("KEEP_WRITES_AFTER")
-                .map(|_| number("KEEP_WRITES_AFTER"))
-                .transpose()?,
-            is_dry_run,
-            keeps_history: env().is_true("KEEPS_HISTORY"),
-            limits: Limits {
-                database: number("MAX_DATABASE_BYTES")?,
-                request: number("MAX_REQUEST_BYTES")?,
-                operations: number("MAX_TXN_OPS")?,
-            },
-        })
+    pub(super) async fn connect(&self) -> Result<Keys, Failure> {
+        self.connection.open()?.keys().await.map_err(etcd_failure)
     }
 
     /// Whether it writes under a prefix that has keys.

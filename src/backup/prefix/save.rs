@@ -3,35 +3,34 @@
 use std::collections::BTreeMap;
 
 use etcd_operator_etcd::{Keys, Scan};
+use etcd_operator_task::{Artifact, Origin};
 
 use super::{
     check_prefix, etcd_failure,
     file::{Head, Reader, Sum, encode},
 };
 use crate::{
-    catalog::entry::Artifact,
+    connection::Connection,
     failure::Failure,
-    settings::{access, required},
     upload::{Destination, Earlier, Upload},
 };
 
 /// Leases whose TTL is remembered. Kubernetes shares one among many keys, but other clients have one for each key.
 const LEASES: usize = 10_000;
 
-/// Stores the file that the environment names. Aborts the upload when `terminated` completes.
-pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifact, Failure> {
-    let (prefix, destination) = (required("KEY_PREFIX")?, Destination::open()?);
+/// Stores the file of `prefix`. Aborts the upload when `terminated` completes.
+pub(crate) async fn save(connection: &Connection, prefix: String, origin: Option<Origin>, destination: &Destination, terminated: impl Future<Output = ()>) -> Result<Artifact, Failure> {
     check_prefix(&prefix)?;
     match destination.earlier().await? {
         Some(Earlier::Stored(artifact)) => return Ok(artifact),
         Some(Earlier::File(checksum)) => {
-            let artifact = Reader::open(&destination.location).await?.finish().await?;
+            let artifact = Reader::open(&destination.location, destination.settings()).await?.finish().await?;
             let ours = checksum.is_none_or(|checksum| artifact.checksum == checksum);
             return if ours { Ok(artifact) } else { Err(destination.foreign_file()) };
         }
         None => {}
     }
-    let etcd = access()?.keys().await.map_err(etcd_failure)?;
+    let etcd = connection.open()?.keys().await.map_err(etcd_failure)?;
     let scan = etcd.scan(&prefix).await.map_err(etcd_failure)?;
     if scan.count == 0 {
         return Err(Failure::Permanent(format!(
@@ -40,7 +39,7 @@ pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifac
     }
     let head = Head { revision: scan.revision, count: scan.count, prefix: prefix.into_bytes() };
     // etcd cannot say how large a prefix is.
-    let mut upload = destination.begin(0).await?;
+    let mut upload = destination.begin(origin, 0).await?;
     let copied = tokio::select! {
         copied = copy(&etcd, scan, &head, &mut upload) => copied,
         () = terminated => Err(Failure::Transient("the Pod was deleted before the keys were stored".to_owned())),

@@ -4,13 +4,14 @@
 
 use etcd_operator_core::kinds::prefix_restore::{Fate, PROGRESS_GROWTH, footprint};
 use etcd_operator_etcd::{Entry, Keys, Swap, Swapped};
+use etcd_operator_task::Changes;
 use futures::{FutureExt as _, StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
 
 use super::{
     cluster::Cluster,
     etcd_failure,
     extract::Extract,
-    record::{Changes, LANES, Lane, Progress, Record},
+    record::{LANES, Lane, Progress, Record, Tally as _},
     request::Request,
     room,
 };

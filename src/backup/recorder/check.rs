@@ -62,8 +62,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_deleted_snapshot_entry_or_segment_is_noticed() {
-        let (directory, mut settings) = (tempfile::tempdir().unwrap(), Settings::default());
-        settings.set("PVC_MOUNT_PATH", directory.path());
+        let directory = tempfile::tempdir().unwrap();
+        let settings = Settings::of_directory(directory.path());
         let folder = location::folder(&settings).await.unwrap();
         let files = ["db-20270101-0300.db.zst", "db-20270101-030005.db.zst", "db-2-20270101-0300.db"];
         let entries = files.map(|file| format!("catalog/{file}.json"));

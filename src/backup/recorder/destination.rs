@@ -1,59 +1,58 @@
 //! The recorder's folder, with the credentials that its Secret has now.
-//!
-//! Variables keep the values that the container started with. So the Secret is mounted too, and the kubelet updates those files.
 
-use std::{cell::RefCell, fs, path::Path, sync::Arc};
+use std::{cell::RefCell, fs, sync::Arc};
+
+use etcd_operator_task::{MountedCredentials, Store};
 
 use super::report::log;
 use crate::{
+    environment::Environment,
     failure::Failure,
     location::{self, Folder},
-    settings::{Settings, env, optional},
+    settings::Settings,
 };
 
 pub(super) struct Destination {
+    store: Store,
+    credentials: Option<MountedCredentials>,
     /// What the folder was opened with.
     settings: RefCell<Settings>,
     folder: RefCell<Arc<dyn Folder>>,
 }
 
-/// The environment with the text of the store's CAs, so that a rotation changes the settings.
-fn with_ca() -> Settings {
-    let mut settings = env().clone();
-    if let Some(bundle) = optional("S3_CA_FILE").and_then(|file| fs::read_to_string(file).ok()) {
-        settings.set("S3_CA_BUNDLE", bundle);
-    }
-    settings
-}
-
-/// [`with_ca`], with each of `CREDENTIAL_VARIABLES` read from the file of its name.
-fn current() -> Settings {
-    let (mut settings, mount) = (with_ca(), optional("CREDENTIALS_DIR").unwrap_or_default());
+/// Sets each variable to the content of its file.
+fn read_credentials(environment: &mut Environment, MountedCredentials { folder, variables }: &MountedCredentials) {
     // The kubelet updates a Secret volume by swapping the symlink `..data` atomically. Resolve it once, so that all files are
     // from one version of the Secret.
-    let folder = fs::canonicalize(Path::new(&mount).join("..data")).unwrap_or_else(|_| mount.into());
-    for name in optional("CREDENTIAL_VARIABLES").unwrap_or_default().split_whitespace() {
+    let folder = fs::canonicalize(folder.join("..data")).unwrap_or_else(|_| folder.clone());
+    for name in variables {
         match fs::read(folder.join(name)) {
-            Ok(value) => settings.set(name, String::from_utf8_lossy(&value).into_owned()),
-            Err(_) => settings.remove(name),
+            Ok(value) => environment.set(name, String::from_utf8_lossy(&value).into_owned()),
+            Err(_) => environment.remove(name),
         }
     }
-    settings
 }
 
 impl Destination {
-    pub(super) async fn open() -> Result<Self, Failure> {
-        let settings = with_ca();
-        Ok(Self { folder: location::folder(&settings).await?.into(), settings: settings.into() })
+    pub(super) async fn open(
+        store: Store,
+        credentials: Option<MountedCredentials>,
+        environment: &Environment,
+    ) -> Result<Self, Failure> {
+        let settings = Settings::new(store.clone(), environment.clone());
+        let folder = location::folder(&settings).await?.into();
+        Ok(Self { store, credentials, folder, settings: settings.into() })
     }
 
     pub(super) fn folder(&self) -> Arc<dyn Folder> {
         self.folder.borrow().clone()
     }
 
-    /// Takes up changed credentials. If they are unusable, as when the Secret was deleted, the former ones stay.
+    /// Takes up changed credentials and CAs. If they are unusable, as when the Secret was deleted, the former ones stay.
     pub(super) async fn refresh(&self) {
-        let settings = current();
+        let mut environment = self.settings.borrow().environment.clone();
+        self.credentials.iter().for_each(|mounted| read_credentials(&mut environment, mounted));
+        let settings = Settings::new(self.store.clone(), environment);
         if settings != *self.settings.borrow()
             && let Ok(folder) = location::folder(&settings).await
         {

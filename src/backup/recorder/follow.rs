@@ -24,7 +24,7 @@ use super::{
 use crate::{
     failure::Failure,
     segment::{self, AUTH_INTERVAL, Lease, Size},
-    settings::access,
+    connection::Connection,
     time,
 };
 
@@ -65,6 +65,7 @@ impl From<Failure> for End {
 
 /// Returns only if the process has to end. Without a `writer`, a new chain begins.
 pub(super) async fn follow<'a>(
+    connection: &Connection,
     config: &'a Config,
     spool: &'a Spool,
     report: &Report,
@@ -73,7 +74,7 @@ pub(super) async fn follow<'a>(
     loop {
         spool.until(|spool| !spool.is_full()).await;
         let watched = async {
-            let history = connect().await?;
+            let history = connect(connection).await?;
             let start = mark(&history).await?;
             let writer = match &mut *writer {
                 Some(writer) => writer,
@@ -110,8 +111,8 @@ pub(super) async fn follow<'a>(
 }
 
 /// Certificates are read again each time. A changed password needs a new container.
-async fn connect() -> Result<History, End> {
-    let history = match access()?.history().await {
+async fn connect(connection: &Connection) -> Result<History, End> {
+    let history = match connection.open()?.history().await {
         Err(EtcdFailure::Auth(_, why)) => Err(Failure::Transient(format!("etcd refuses the login: {why}")))?,
         history => history?,
     };

@@ -14,8 +14,9 @@ use etcd_operator_core::{
     },
     time::Time,
 };
+use etcd_operator_task::{self as task, RecorderReport, Window};
 use futures::{StreamExt as _, stream};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
@@ -26,7 +27,6 @@ use crate::{
     catalog::chains::Run,
     failure::Failure,
     segment::Header,
-    settings::{number, required},
     time,
 };
 
@@ -165,25 +165,28 @@ impl Report {
         }
     }
 
-    /// In the form of `RecorderReport` in src/api/continuous.rs.
-    fn json(&self) -> Value {
+    fn describe(&self) -> RecorderReport {
         let runs = self.runs.borrow();
         let runs = runs.as_deref().filter(|_| self.live.get()).unwrap_or_default();
-        let recorded = runs[runs.len().saturating_sub(RUNS)..].iter().map(|Run { span, .. }| {
-            json!({"clusterID": span.cluster.to_string(), "from": time::show(span.from.time), "to": time::show(span.to.time),
-                "fromRevision": span.from.revision, "toRevision": span.to.revision})
+        let recorded = runs[runs.len().saturating_sub(RUNS)..].iter().map(|Run { span, .. }| Window {
+            cluster_id: span.cluster.to_string(),
+            from: time::to_date(span.from.time),
+            to: time::to_date(span.to.time),
+            from_revision: span.from.revision,
+            to_revision: span.to.revision,
         });
-        json!({
-            "recorded": Vec::from_iter(recorded),
-            "lagMilliseconds": self.lag().as_millis(),
-            "behind": self.is_behind(),
-            "authRevision": self.auth_revision.get(),
-            "problem": self.problems.borrow().iter().flatten().next(),
-            "listing": self.listing.borrow().as_ref().map(|it| json!({"at": time::show(it.at), "files": it.files, "from": it.from})),
-        })
+        let listing = self.listing.borrow().clone();
+        RecorderReport {
+            recorded: recorded.collect(),
+            lag_milliseconds: self.lag().as_millis() as u64,
+            behind: self.is_behind(),
+            auth_revision: self.auth_revision.get(),
+            problem: self.problems.borrow().iter().flatten().next().cloned(),
+            listing: listing.map(|Listing { at, files, from }| task::Listing { at: time::to_date(at), files, from }),
+        }
     }
 
-    /// Answers `/changed` when there is news, and any other request with the report. That has no key and no value.
+    /// Answers `/changed` when there is news, and any other request with the report.
     pub(super) async fn serve(&self, listener: TcpListener) -> Infallible {
         loop {
             let clients = stream::poll_fn(|context| listener.poll_accept(context).map(Result::ok));
@@ -206,7 +209,7 @@ impl Report {
                 _ = timeout(LONGEST_WAIT, client.read_u8()) => return,
             }
         } else {
-            let body = self.json().to_string();
+            let body = json!(self.describe()).to_string();
             let head = "200 OK\r\ncontent-type: application/json\r\nconnection: close";
             format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
         };
@@ -214,8 +217,7 @@ impl Report {
     }
 }
 
-pub(super) async fn listen() -> Result<TcpListener, Failure> {
-    let (ip, port) = (required("STATUS_IP")?, number::<u16>("STATUS_PORT")?);
-    let listener = TcpListener::bind((ip.as_str(), port)).await;
+pub(super) async fn listen(ip: &str, port: u16) -> Result<TcpListener, Failure> {
+    let listener = TcpListener::bind((ip, port)).await;
     listener.map_err(|error| Failure::Transient(format!("cannot listen at {ip}, port {port}: {error}")))
 }

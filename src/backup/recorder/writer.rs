@@ -8,6 +8,7 @@ use std::{
 use etcd_operator_core::{ids::ClusterId, kinds::windows::Point, time::Time};
 use etcd_operator_etcd::{Event, KeyValue};
 use prost::Message as _;
+use etcd_operator_task::{ClientTlsMode, Packing};
 use tokio::time::Instant;
 
 use super::{
@@ -17,7 +18,7 @@ use super::{
 use crate::{
     catalog::chains,
     failure::Failure,
-    pack::{Packer, Packing},
+    pack::Packer,
     segment::{self, Body, Header, Lease, MARKS, Size},
 };
 
@@ -37,7 +38,7 @@ pub(super) struct Config {
     pub(super) interval: Duration,
     pub(super) packing: Packing,
     /// As in [`Header`]. The operator replaces the recorder when either changes.
-    pub(super) client_tls: Option<String>,
+    pub(super) client_tls: ClientTlsMode,
     pub(super) auth: bool,
 }
 
@@ -62,7 +63,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn open(config: &'a Config, spool: &'a Spool, header: Header) -> Self {
-        let (encrypted, client_tls) = (config.packing.recipients.is_some(), config.client_tls.clone());
+        let (encrypted, client_tls) = (config.packing.recipients.is_some(), Some(config.client_tls));
         let header = Header { bytes: 0, encrypted, client_tls, auth: config.auth, ..header };
         let (leases, marks) = Default::default();
         Self {
@@ -178,7 +179,7 @@ impl<'a> Writer<'a> {
         self.header.recent_bytes = self.header.recent_bytes.saturating_add(encoded.len() as u64);
         match &mut self.body {
             Some(body) => body,
-            none => none.insert(self.config.packing.begin_at(LEVEL)?),
+            none => none.insert(Packer::begin_at(&self.config.packing, LEVEL)?),
         }
         .write(&encoded)?;
         Ok(true)
@@ -280,7 +281,7 @@ mod tests {
             recovery: 0,
             interval,
             packing,
-            client_tls: None,
+            client_tls: ClientTlsMode::None,
             auth: false,
         };
         let at = |revision, time| Point { revision, time: Time(time) };

@@ -14,9 +14,6 @@ pub const PROGRESS_GROWTH: u64 = 192;
 /// Bytes by which a deleted key makes the database grow, until a compaction.
 pub const TOMBSTONE: u64 = 256;
 
-/// How the message about a restore that was blocked for too long begins, also that of the agent.
-pub const EXPIRED: &str = "the restore has expired and never acts";
-
 /// The reason and message for the status. The Pod has the same lifecycle as a snapshot's, so [`snapshot::next`] decides and
 /// only the messages differ.
 pub fn explain(cause: &Cause) -> (Reason, String) {
@@ -61,7 +58,7 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
                 _ => "the operator does not know its own image",
             };
             let message = format!(
-                "{EXPIRED}: {why}. If you still want it, correct that and create another EtcdPrefixRestore. If an attempt had begun, only a part of the keys may be restored"
+                "the restore has expired and never acts: {why}. If you still want it, correct that and create another EtcdPrefixRestore. If an attempt had begun, only a part of the keys may be restored"
             );
             (Reason::RequestExpired, message)
         }

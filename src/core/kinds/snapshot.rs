@@ -60,9 +60,6 @@ pub enum ClusterState {
     Formed,
 }
 
-/// How the agent's message begins if it gets no snapshot from etcd.
-pub const CANNOT_READ: &str = "cannot read the cluster's database";
-
 /// A helper Pod, judged by the agent's container alone: an injected sidecar may run for ever.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AgentView {

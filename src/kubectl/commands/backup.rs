@@ -62,7 +62,7 @@ async fn export(mut settings: Settings, at: &str, keys: &KeyArgs, path: &Path) -
     if path.exists() {
         return Err(Failure::refused(format!("{} exists. Choose another name", path.display())));
     }
-    keys::add(&mut settings, keys)?;
+    settings.private_keys = keys::read(keys)?;
     let scratch = Scratch::beside(path)?;
     let part = scratch.file()?;
     progress::show("reading the backup");

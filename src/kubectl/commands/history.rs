@@ -48,7 +48,7 @@ pub(super) async fn run(
                 ));
             }
             let mut settings = folder::settings(name, &args.options, session.flags.namespace.as_deref())?;
-            keys::add(&mut settings, &args.keys)?;
+            settings.private_keys = keys::read(&args.keys)?;
             (settings, None, String::new(), Present::default())
         }
         _ => find_store(session.open().await?, args).await?,
@@ -123,13 +123,12 @@ async fn find_store<'a>(
     }
     let schedule = backups.schedule(&name, args.schedule.as_deref())?;
     let location = &schedule.spec.destination;
-    let mut settings = Settings::from_env();
-    settings.set("RESTORE_CLUSTER", format!("{namespace}/{name}"));
-    let mut settings = store::settings(kubernetes, &namespace, location, &args.options, settings).await?;
+    let of = Some(format!("{namespace}/{name}"));
+    let mut settings = store::settings(kubernetes, &namespace, location, &args.options, of).await?;
     let own_secret = location.encryption.as_ref().and_then(|keys| Some(&keys.secret_ref.as_ref()?.name));
     match args.identity_secret.as_ref().or(own_secret) {
-        _ if !args.keys.identity.is_empty() => keys::add(&mut settings, &args.keys)?,
-        Some(secret) => store::add_keys(kubernetes, &namespace, secret, &mut settings).await?,
+        _ if !args.keys.identity.is_empty() => settings.private_keys = keys::read(&args.keys)?,
+        Some(secret) => settings.private_keys = Some(store::read_keys(kubernetes, &namespace, secret).await?),
         None if location.encryption.is_some() => {
             return Err(Failure::refused(
                 "the backup is encrypted. Name a Secret with its private key in --identity-secret, or the key's file in --identity",

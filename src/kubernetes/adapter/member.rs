@@ -8,13 +8,13 @@ use etcd_operator_core::{
     api::{ActionResult, Outcome},
     ids::Uid,
     reason::Reason,
-    termination_message::OLDER_USERS,
     topics::recovery::fencing,
     topics::recovery::quorum_loss,
     topics::resources::restart::shorten_grace,
     view::JoinInstruction,
 };
 use etcd_operator_failpoints::Failpoint;
+use etcd_operator_task::Restored;
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
@@ -28,7 +28,7 @@ use crate::{
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
     convert::{
-        adoption, crl, helper_pod::last_termination, jwt, observed, root_password, tls::with_versions,
+        adoption, crl, helper_pod, jwt, observed, root_password, tls::with_versions,
         volume_record,
     },
     ports::{KubeWrites as _, MemberKey},
@@ -79,17 +79,17 @@ impl Kubernetes {
             MemberAction::RecordRestore { quota } => {
                 // The Pod and its log are deleted next.
                 let pod = self.0.stores.get::<Pod>(&key.cluster.namespace, key.name.as_str());
-                let said = pod.as_deref().and_then(last_termination).and_then(|end| end.message.clone());
+                let restored = pod.as_deref().and_then(helper_pod::restored);
                 let mut change = json!({ "spec": { "restore": null } });
                 if let Some(quota) = quota {
                     change["spec"]["options"] = json!({ "quotaBackendBytes": quota });
                 }
-                if let Some(message) = &said {
+                if let Some(Restored { message, .. }) = &restored {
                     change["metadata"]["annotations"][labels::RESTORED] = json!(message);
                 }
                 let outcome = self.patch_member(&member, change).await?;
-                if let Some(message) = said {
-                    if message.contains(OLDER_USERS) {
+                if let Some(Restored { message, has_older_users, .. }) = restored {
+                    if has_older_users {
                         self.publish_event(
                             &key.cluster,
                             Reason::OlderUsersRestored,
@@ -132,7 +132,7 @@ impl Kubernetes {
                 let mut pod =
                     resources::recovery_pod(&member, &self.0.settings, &instruction, keeps_revision)
                         .map_err(build_failure)?;
-                resources::set_cluster_id(&mut pod, status.cluster_id.unwrap_or_default());
+                resources::set_cluster_id(&mut pod, status.cluster_id.as_deref());
                 self.create_pod(key, &self.with_own_secrets(key, &member, pod)).await
             }
             MemberAction::PatchPod { pod_uid, instruction, voter_label } => {

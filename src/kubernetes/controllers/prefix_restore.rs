@@ -74,16 +74,13 @@ mod tests {
         serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
     }
 
-    /// The command and the variables of its Pod, in a cluster whose member does not have the new limits yet.
-    fn given<K: AgentTask>(spec: Value) -> Vec<String> {
+    /// The task of its Pod, in a cluster whose member does not have the new limits yet.
+    fn given<K: AgentTask>(spec: Value) -> Value {
         let cluster: EtcdCluster = object(json!({"version": "3.6.16", "options": {"maxTxnOps": 500}}));
         let member: EtcdMember = object(json!({"clusterName": "db", "version": "3.6.16", "storage": {},
             "initialCluster": "", "clusterToken": "t", "options": {"maxTxnOps": 16}}));
         let pod = (K::BUILD_POD)(&object::<K>(spec), &cluster, &[Arc::new(member)], "operator:1").unwrap();
-        let container = pod.spec.unwrap().containers.remove(0);
-        let env =
-            container.env.unwrap().into_iter().map(|v| format!("{}={}", v.name, v.value.unwrap_or_default()));
-        env.chain(container.command.unwrap()).collect()
+        resources::task_of(&json!(pod))
     }
 
     #[test]
@@ -91,8 +88,9 @@ mod tests {
         let place = json!({"s3": {"endpoint": "https://s3", "bucket": "b", "key": "$(ETCD_PASSWORD)", "credentialsSecretRef": {"name": "s"}}});
         let spec =
             json!({"clusterRef": {"name": "db"}, "prefix": "/a/", "source": place, "destination": place});
-        for all in [given::<EtcdSnapshot>(spec.clone()), given::<EtcdPrefixRestore>(spec)] {
-            assert!(all.iter().any(|one| one == "S3_KEY=$$(ETCD_PASSWORD)"), "{all:?}");
+        let (save, restore) = (given::<EtcdSnapshot>(spec.clone()), given::<EtcdPrefixRestore>(spec));
+        for store in [&save["Snapshot"]["store"], &restore["RestorePrefix"]["source"]["store"]] {
+            assert_eq!(store["S3"]["key"], "$(ETCD_PASSWORD)");
         }
     }
 
@@ -101,23 +99,14 @@ mod tests {
         let place = json!({"pvc": {"claimName": "c", "subPath": "a.db"}});
         let mut spec =
             json!({"clusterRef": {"name": "db"}, "prefix": "/$(A)/", "source": place, "destination": place});
-        let has = |all: &[String], word: &str| all.iter().any(|one| one == word);
-        let save = given::<EtcdSnapshot>(spec.clone());
-        assert!(has(&save, "save-prefix") && has(&save, "KEY_PREFIX=/$$(A)/"), "{save:?}");
-        let restore = given::<EtcdPrefixRestore>(spec.clone());
+        assert_eq!(given::<EtcdSnapshot>(spec.clone())["Snapshot"]["content"], json!({"Prefix": "/$(A)/"}));
+        let restore = &given::<EtcdPrefixRestore>(spec.clone())["RestorePrefix"];
+        assert_eq!(json!([restore["prefix"], restore["created"], restore["existing_keys"]]), json!(["/$(A)/", 60, "Refuse"]));
         // 1Gi less six logs of 64 MiB, which is below the quota.
-        for word in ["restore-prefix", "KEY_PREFIX=/$$(A)/", "MAX_TXN_OPS=16", "MAX_DATABASE_BYTES=671088640"]
-        {
-            assert!(has(&restore, word), "{word}: {restore:?}");
-        }
-        assert!(has(&restore, "RESTORE_CREATED=60"), "{restore:?}");
-        assert!(!has(&restore, "EXISTING_KEYS=Replace"));
+        assert_eq!(json!([restore["limits"]["operations"], restore["limits"]["database"]]), json!([16, 671_088_640]));
         spec["existingKeys"] = json!("Replace");
-        let replace = given::<EtcdPrefixRestore>(spec);
-        assert!(
-            has(&replace, "EXISTING_KEYS=Replace") && has(&replace, "RESTORE_EXPIRES=660"),
-            "{replace:?}"
-        );
+        let replace = &given::<EtcdPrefixRestore>(spec)["RestorePrefix"];
+        assert_eq!(json!([replace["existing_keys"], replace["expires"]]), json!(["Replace", 660]));
     }
 
     #[test]
@@ -125,15 +114,11 @@ mod tests {
         let restore: EtcdPrefixRestore = object(
             json!({"clusterRef": {"name": "db"}, "source": {"pvc": {"claimName": "c"}}, "prefix": "/a/"}),
         );
-        let value = |cluster: &EtcdCluster, name: &str| {
-            let pod = resources::prefix_restore_pod(&restore, cluster, &[], "i").unwrap();
-            let env = pod.spec.unwrap().containers.remove(0).env.unwrap();
-            env.into_iter().find(|variable| variable.name == name).and_then(|variable| variable.value)
-        };
         for (retention, is_kept) in [("0", true), ("0s", true), ("10m", false)] {
             let cluster =
                 object(json!({"version": "3.6.16", "options": {"autoCompactionRetention": retention}}));
-            assert_eq!(value(&cluster, "KEEPS_HISTORY").is_some(), is_kept, "{retention}");
+            let pod = json!(resources::prefix_restore_pod(&restore, &cluster, &[], "i").unwrap());
+            assert_eq!(resources::task_of(&pod)["RestorePrefix"]["keeps_history"], is_kept, "{retention}");
         }
     }
 

@@ -4,14 +4,15 @@
 
 use std::time::Duration;
 
-use etcd_operator_api::{self as api, ContinuousStatus, EtcdSnapshot, RestorableWindow};
+use etcd_operator_api::{ContinuousStatus, EtcdSnapshot, RestorableWindow};
 use etcd_operator_core::kinds::{
     continuous::{ContinuousRecord, RecorderReport},
     file_check::Listing,
     windows::{Base, Point, Span},
 };
+use etcd_operator_task as task;
 
-use crate::convert::time::{from_api, to_api};
+use crate::convert::time::{from_api, from_timestamp, to_api};
 
 fn spans(windows: &[RestorableWindow]) -> Vec<Span> {
     let span = |window: &RestorableWindow| {
@@ -25,14 +26,20 @@ fn spans(windows: &[RestorableWindow]) -> Vec<Span> {
     windows.iter().filter_map(span).collect()
 }
 
-pub(crate) fn report(report: api::RecorderReport) -> RecorderReport {
+pub(crate) fn report(report: task::RecorderReport) -> RecorderReport {
+    let task::RecorderReport { recorded, lag_milliseconds, behind, auth_revision, problem, listing } = report;
+    let span = |task::Window { cluster_id, from, to, from_revision, to_revision }| {
+        let from = Point { revision: from_revision, time: from_timestamp(from) };
+        let to = Point { revision: to_revision, time: from_timestamp(to) };
+        Some(Span { cluster: cluster_id.parse().ok()?, recovery: 0, from, to })
+    };
     RecorderReport {
-        recorded: spans(&report.recorded),
-        lag: Duration::from_millis(report.lag_milliseconds),
-        behind: report.behind,
-        auth_revision: report.auth_revision,
-        problem: report.problem,
-        listing: report.listing.map(|it| Listing { at: from_api(&it.at), files: it.files, from: it.from }),
+        recorded: recorded.into_iter().filter_map(span).collect(),
+        lag: Duration::from_millis(lag_milliseconds),
+        behind,
+        auth_revision,
+        problem,
+        listing: listing.map(|task::Listing { at, files, from }| Listing { at: from_timestamp(at), files, from }),
     }
 }
 

@@ -2,11 +2,9 @@
 //!
 //! Only the operator's own containers count.
 
-use etcd_operator_api::{EtcdCluster, SnapshotReport, labels};
-use etcd_operator_core::kinds::{
-    prefix_restore::EXPIRED,
-    snapshot::{AgentView, CANNOT_READ, Pending, TerminationMessage},
-};
+use etcd_operator_api::{EtcdCluster, labels};
+use etcd_operator_core::kinds::snapshot::{AgentView, Pending, TerminationMessage};
+use etcd_operator_task::{Cause, Error, Outcome, Restored};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt as _;
 
@@ -33,17 +31,20 @@ pub(crate) fn agent(pod: &Pod, cluster: Option<&EtcdCluster>) -> AgentView {
     let created = pod.metadata.creation_timestamp.as_ref();
     let waiting = created.filter(|_| !running && attempts == 0 && last_termination(pod).is_none());
     let made_from = pod.annotations().get(labels::CLUSTER_GENERATION).and_then(|n| n.parse::<i64>().ok());
-    let last_failure = last_termination(pod).map(|end| match report(end) {
-        SnapshotReport::Stored(_) => TerminationMessage::Stored,
-        SnapshotReport::Failed(why) => TerminationMessage::Failed(why),
-        SnapshotReport::Refused(why) => TerminationMessage::Refused(why),
+    let outcome = last_termination(pod).map(read_outcome);
+    let has_cause = |cause| matches!(&outcome, Some(Outcome::Failed(error)) if error.cause == cause);
+    let (cut_off, expired) = (has_cause(Cause::EtcdUnreadable), has_cause(Cause::Expired));
+    let last_failure = outcome.map(|outcome| match outcome {
+        Outcome::Failed(Error { cause, message }) if cause.is_final() => TerminationMessage::Refused(message),
+        Outcome::Failed(Error { message, .. }) => TerminationMessage::Failed(message),
+        Outcome::Stored(_) | Outcome::Restored(_) | Outcome::Raised { .. } | Outcome::Done(_) => TerminationMessage::Stored,
     });
     AgentView {
         ended: matches!(status.and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded")),
         running,
         attempts,
-        cut_off: matches!(&last_failure, Some(TerminationMessage::Failed(why)) if why.starts_with(CANNOT_READ)),
-        expired: matches!(&last_failure, Some(TerminationMessage::Refused(why)) if why.starts_with(EXPIRED)),
+        cut_off,
+        expired,
         last_failure,
         trouble: pod_status::trouble(pod, container).or_else(|| pod_status::trouble(pod, install)),
         deleting: pod.metadata.deletion_timestamp.as_ref().map(time::from_api),
@@ -76,12 +77,18 @@ pub(crate) fn last_termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
     states.into_iter().flatten().find_map(|state| state.terminated.as_ref())
 }
 
-/// The agent's report from its termination message, or a failure with the exit code if there is no report.
-pub(crate) fn report(end: &ContainerStateTerminated) -> SnapshotReport {
-    let reported = end.message.as_deref().and_then(|text| serde_json::from_str(text).ok());
-    reported.unwrap_or_else(|| {
+/// The outcome in the agent's termination message, or a failure with the exit code if there is none.
+pub(crate) fn read_outcome(end: &ContainerStateTerminated) -> Outcome {
+    end.message.as_deref().and_then(Outcome::read).unwrap_or_else(|| {
         let why = end.reason.as_deref().unwrap_or("no reason given");
         let advice = if why == "OOMKilled" { ". Raise helperPods.resources.limits.memory" } else { "" };
-        SnapshotReport::Failed(format!("its process exited with code {} ({why}){advice}", end.exit_code))
+        let message = format!("its process exited with code {} ({why}){advice}", end.exit_code);
+        Outcome::Failed(Error { cause: Cause::Transient, message })
     })
+}
+
+/// What the agent in this Pod has left on a member's volume.
+pub(crate) fn restored(pod: &Pod) -> Option<Restored> {
+    let Outcome::Restored(restored) = read_outcome(last_termination(pod)?) else { return None };
+    Some(restored)
 }

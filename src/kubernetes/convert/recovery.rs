@@ -3,29 +3,21 @@
 use etcd_operator_api::{RecoveryPhase, RecoveryStatus, RefusedRecovery, names};
 use etcd_operator_core::{
     record::{Phase, Recovery, RefusedRequest},
-    termination_message::AFTER_WAL_REPAIR,
     view::{NotRaised, PodFailure},
 };
+use etcd_operator_task::{Cause, Error, Outcome};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::convert::{
-    helper_pod::last_termination,
-    pod_status::trouble,
+    helper_pod::{last_termination, read_outcome},
+    pod_status::{agent_message, trouble},
     time::{from_api, to_api},
 };
 
-fn has_init_container(pod: &Pod, name: &str) -> bool {
-    pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten()).any(|c| c.name == name)
-}
-
 /// Whether this Pod of a recovery has the agent.
 pub(super) fn has_agent(pod: &Pod) -> bool {
-    has_init_container(pod, names::INSTALL_CONTAINER)
-}
-
-/// Whether an earlier release has created this Pod of a recovery. Its result does not count, so the Pod is replaced.
-pub(super) fn is_outdated(pod: &Pod) -> bool {
-    has_init_container(pod, names::REVISION_CONTAINER)
+    let mut all = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    all.any(|container| container.name == names::INSTALL_CONTAINER)
 }
 
 /// Why this Pod of a recovery does not raise the revision.
@@ -45,10 +37,10 @@ pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
         ) => why,
         Some(PodFailure::CrashLooping(_)) => "the operator's init container failed".to_owned(),
         _ => {
-            let end = last_termination(pod).filter(|end| end.exit_code != 0 && !is_outdated(pod))?;
+            let end = last_termination(pod).filter(|end| end.exit_code != 0)?;
             // The next Pod may get more memory.
             let is_own_failure = end.reason.as_deref() != Some("OOMKilled");
-            let said = end.message.clone().filter(|why| !why.is_empty());
+            let said = agent_message(end).filter(|why| !why.is_empty());
             said.or_else(|| is_own_failure.then(|| "the operator's agent failed".to_owned()))?
         }
     };
@@ -57,9 +49,10 @@ pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
 
 /// Whether the agent in this Pod has reported a damaged WAL.
 pub(super) fn has_damaged_wal(pod: &Pod) -> bool {
-    last_termination(pod)
-        .and_then(|end| end.message.as_ref())
-        .is_some_and(|it| it.starts_with(AFTER_WAL_REPAIR))
+    matches!(
+        last_termination(pod).map(read_outcome),
+        Some(Outcome::Raised { has_repaired_wal: true, .. } | Outcome::Failed(Error { cause: Cause::AfterWalRepair, .. }))
+    )
 }
 
 /// What the status records.

@@ -46,8 +46,10 @@ pub(crate) use address::{
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
 pub(crate) use agent::prefix_restore_expires;
 pub(crate) use agent::recovery::set_cluster_id;
+#[cfg(test)]
+pub(crate) use agent::tests::task_of;
 pub use agent::{
-    AGENT, prefix_restore_pod,
+    AGENT, edit_task, prefix_restore_pod,
     retention::{deletion_pod, finding_pod, location_key},
     sample::verification_pod,
     snapshot_pod,
@@ -85,6 +87,9 @@ pub enum BuildError {
         "the operator does not know its own image, which it needs for a restore or a recovery. Start the operator with --operator-image"
     )]
     NoOperatorImage,
+    /// The annotation of a restore in place was edited.
+    #[error("the annotation with the revision of the restore is {0:?}, which is no number")]
+    NoRevision(String),
     /// A certificate that cannot be signed.
     #[error("{0}")]
     Certificate(String),

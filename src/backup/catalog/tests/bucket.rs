@@ -33,8 +33,7 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) async fn over(snapshots: &Path) -> Self {
-        let mut settings = Settings::default();
-        settings.set("PVC_MOUNT_PATH", snapshots);
+        let settings = Settings::of_directory(snapshots);
         Self { snapshots: location::folder(&settings).await.unwrap(), objects: Mutex::default() }
     }
 }

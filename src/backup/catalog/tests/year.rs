@@ -9,6 +9,7 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_etcd::{Event, KeyValue};
+use etcd_operator_task::Artifact;
 use prost::Message as _;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use sha2::{Digest as _, Sha256};
@@ -18,7 +19,7 @@ use crate::{
     bolt,
     catalog::{
         Catalog, chains,
-        entry::{Artifact, Entry},
+        entry::Entry,
         numbers,
     },
     export::write_target,
@@ -143,8 +144,8 @@ impl World {
 
     async fn restore(&self, target: Target, of: &str) -> Result<Keys, String> {
         let (mut settings, file, mut keys) =
-            (Settings::default(), self.folder.join(".restored"), Keys::new());
-        settings.set("RESTORE_CLUSTER", of);
+            (Settings::of_directory(&self.folder), self.folder.join(".restored"), Keys::new());
+        settings.cluster = Some(of.to_owned());
         let catalog = Catalog::for_restore(self.bucket.clone(), &settings).await.unwrap();
         write_target(catalog, target, &settings, &file)
             .await

@@ -1,25 +1,26 @@
-//! Reads the S3 credentials from the settings.
+//! Reads the S3 credentials from the environment.
 
 use std::collections::BTreeMap;
 
+use etcd_operator_task::variables;
 use object_store::aws::AmazonS3Builder;
 
 use crate::{
     failure::Failure,
     location::proxy::CREDENTIALS_URL,
-    settings::{Settings, trim},
+    environment::{Environment, trim},
 };
 
-const KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+const KEYS: [&str; 2] = [variables::AWS_KEY_ID, variables::AWS_SECRET_KEY];
 const ROLES: [[&str; 2]; 2] = [
     ["AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE"],
     [CREDENTIALS_URL, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
 
 /// A builder with keys, session token or workload identity, which signs for `region`.
-pub(super) fn builder(settings: &Settings, region: &str) -> Result<AmazonS3Builder, Failure> {
+pub(super) fn builder(environment: &Environment, region: &str) -> Result<AmazonS3Builder, Failure> {
     let mut given = BTreeMap::new();
-    for (name, value) in settings.all().filter(|(name, _)| name.starts_with("AWS_")) {
+    for (name, value) in environment.all().filter(|(name, _)| name.starts_with("AWS_")) {
         let value = value.to_str().map(trim).filter(|value| !value.contains(char::is_control));
         // The kubelet reads a corrected Secret for the next attempt.
         let bad = |why| {

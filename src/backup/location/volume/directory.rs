@@ -21,7 +21,7 @@ pub(in crate::location) struct Directory(PathBuf);
 
 impl Directory {
     /// The folder `path` below `mount`, and nowhere else.
-    pub(in crate::location) fn new(mount: &str, path: &str) -> Result<Self, Failure> {
+    pub(in crate::location) fn new(mount: &std::path::Path, path: &str) -> Result<Self, Failure> {
         Ok(Self(File::new(mount, path)?.path.components().collect()))
     }
 }
@@ -33,7 +33,7 @@ impl Folder for Directory {
     }
 
     fn file(&self, path: &str) -> Result<Arc<dyn Location>, Failure> {
-        Ok(Arc::new(File::new(&self.0.to_string_lossy(), path)?))
+        Ok(Arc::new(File::new(&self.0, path)?))
     }
 
     async fn list(&self, below: &str) -> Result<Vec<Listed>, Failure> {

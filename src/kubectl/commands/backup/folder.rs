@@ -5,7 +5,8 @@ use std::{env, fs, path::Path};
 use etcd_operator_api::{
     AzureSnapshotLocation, GcsSnapshotLocation, PvcSnapshotLocation, S3SnapshotLocation, SnapshotLocation,
 };
-use etcd_operator_backup::Settings;
+use etcd_operator_backup::{Environment, Settings};
+use etcd_operator_task::variables;
 use k8s_openapi::api::core::v1::LocalObjectReference;
 
 use crate::{
@@ -134,37 +135,33 @@ pub(in crate::commands) fn source(
     location(url, &or_variables(url, store, |name| variable(name).filter(|_| !has_flags)), secret)
 }
 
-/// The variables that a helper Pod would get for this folder, with the credentials of this process.
+/// The settings for this folder, with the credentials of this process.
 pub(in crate::commands) fn settings(
     folder: &str,
     FolderArgs { of, store, store_ca }: &FolderArgs,
     namespace: Option<&str>,
 ) -> Result<Settings, Failure> {
-    let mut settings = Settings::from_env();
-    let of = match (of, namespace) {
-        (Some(name), Some(namespace)) if !name.contains('/') => format!("{namespace}/{name}"),
-        _ => of.clone().unwrap_or_default(),
+    let cluster = match (of, namespace) {
+        (Some(name), Some(namespace)) if !name.contains('/') => Some(format!("{namespace}/{name}")),
+        _ => of.clone(),
     };
-    settings.set("RESTORE_CLUSTER", of);
-    if let Some(file) = store_ca {
-        settings.set("STORE_CA", fs::read_to_string(file).map_err(Failure::file(file))?);
-    }
-    if let Some(path) =
-        folder.strip_prefix("file://").or((!folder.contains("://")).then_some(folder)).map(Path::new)
-    {
+    let directory = folder.strip_prefix("file://").or((!folder.contains("://")).then_some(folder)).map(Path::new);
+    let mut settings = if let Some(path) = directory {
         fs::read_dir(path).map_err(Failure::file(path))?;
-        settings.set("SNAPSHOT_DEST_KIND", "pvc");
-        settings.set("PVC_MOUNT_PATH", std::path::absolute(path).map_err(Failure::file(path))?);
-        settings.set("PVC_SUBPATH", "");
-        return Ok(settings);
+        Settings::of_directory(std::path::absolute(path).map_err(Failure::file(path))?)
+    } else {
+        let location = location(folder, &or_variables(folder, store, variable), None)?;
+        if location.pvc.is_some() {
+            return Err(Failure::refused(
+                "a PVC cannot be read from here. Copy the folder to this machine, or name the cluster",
+            ));
+        }
+        Settings::new(location.store(""), Environment::of_process())
+    };
+    settings.cluster = cluster;
+    if let Some(file) = store_ca {
+        settings.environment.set(variables::STORE_CA, fs::read_to_string(file).map_err(Failure::file(file))?);
     }
-    let location = location(folder, &or_variables(folder, store, variable), None)?;
-    if location.pvc.is_some() {
-        return Err(Failure::refused(
-            "a PVC cannot be read from here. Copy the folder to this machine, or name the cluster",
-        ));
-    }
-    location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));
     Ok(settings)
 }
 

@@ -5,15 +5,12 @@ use std::{
     io::{self, Read as _, Write as _},
 };
 
-use etcd_operator_backup::Settings;
+use etcd_operator_backup::PrivateKeys;
 
 use crate::{args::backup::KeyArgs, failure::Failure, progress};
 
-/// Gives the keys to whatever reads backups with these settings.
-pub(in crate::commands) fn add(
-    settings: &mut Settings,
-    KeyArgs { identity }: &KeyArgs,
-) -> Result<(), Failure> {
+/// None without `--identity`.
+pub(in crate::commands) fn read(KeyArgs { identity }: &KeyArgs) -> Result<Option<PrivateKeys>, Failure> {
     // The program that writes a key may ask for a passphrase.
     progress::stop();
     let mut keys = Vec::new();
@@ -28,7 +25,5 @@ pub(in crate::commands) fn add(
         keys.push(b'\n');
     }
     let names: Vec<_> = identity.iter().map(|path| path.to_string_lossy()).collect();
-    settings.set("AGE_IDENTITIES", names.join(", "));
-    settings.set("AGE_IDENTITIES_TEXT", &*String::from_utf8_lossy(&keys));
-    Ok(())
+    Ok((!identity.is_empty()).then(|| PrivateKeys { place: names.join(", "), text: keys }))
 }

@@ -3,7 +3,8 @@
 use std::fs;
 
 use etcd_operator_api::{CaSecretRef, SnapshotLocation};
-use etcd_operator_backup::Settings;
+use etcd_operator_backup::{Environment, PrivateKeys, Settings};
+use etcd_operator_task::{Store, Trust, variables};
 use k8s_openapi::api::core::v1::Secret;
 
 use crate::{
@@ -12,14 +13,17 @@ use crate::{
     failure::Failure,
 };
 
-/// Adds what a helper Pod would get for this location. The flags replace an address that works only within Kubernetes.
+/// What a helper Pod would get for the backups of `cluster` in this location. The flags replace an address that works only within Kubernetes.
 pub(in crate::commands) async fn settings(
     kubernetes: &Kubernetes,
     namespace: &str,
     location: &SnapshotLocation,
     FolderArgs { store, store_ca, .. }: &FolderArgs,
-    mut settings: Settings,
+    cluster: Option<String>,
 ) -> Result<Settings, Failure> {
+    if location.pvc.is_some() {
+        return Err(Failure::refused("a PVC cannot be read from here"));
+    }
     let mut location = location.clone();
     if let Some(s3) = &mut location.s3 {
         s3.force_path_style |= store.endpoint.as_ref().is_some_and(|own| !own.contains(".amazonaws.com"));
@@ -29,7 +33,8 @@ pub(in crate::commands) async fn settings(
     if let Some(azure) = &mut location.azure {
         azure.endpoint = store.endpoint.clone().or(azure.endpoint.take());
     }
-    location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));
+    let mut settings = Settings::new(location.store(""), Environment::of_process());
+    settings.cluster = cluster;
     if let Some((name, credentials)) = location.credentials() {
         let api = kubernetes.api::<Secret>(namespace);
         let advise = |failure| {
@@ -47,19 +52,18 @@ pub(in crate::commands) async fn settings(
         for credential in credentials {
             // An empty value hides the variable of this process, which is meant for other credentials.
             let value = data.get(credential.key).map(|value| String::from_utf8_lossy(&value.0).into_owned());
-            settings.set(credential.variable, value.unwrap_or_default());
+            settings.environment.set(credential.variable, value.unwrap_or_default());
         }
     }
     if let Some(file) = store_ca {
-        settings.set("S3_CA", "");
-        settings.set("STORE_CA", fs::read_to_string(file).map_err(Failure::file(file))?);
-    } else if let Some(CaSecretRef { name, key, .. }) = location.ca() {
+        settings.environment.set(variables::STORE_CA, fs::read_to_string(file).map_err(Failure::file(file))?);
+    } else if let (Some(CaSecretRef { name, key, .. }), Store::S3(s3)) = (location.ca(), &mut settings.store) {
         let api = kubernetes.api::<Secret>(namespace);
         let secret = request(format!("reading the store's CA in Secret {name}"), api.get(name)).await?;
         let bundle = secret.data.unwrap_or_default().remove(key).ok_or_else(|| {
             Failure::refused(format!("Secret {name} has no key {key}, which s3.caSecretRef names"))
         })?;
-        settings.set("S3_CA_BUNDLE", &*String::from_utf8_lossy(&bundle.0));
+        s3.trust = Trust::Cas(String::from_utf8_lossy(&bundle.0).into_owned());
     }
     Ok(settings)
 }
@@ -77,18 +81,14 @@ pub(in crate::commands) fn advise(failure: &impl std::fmt::Display, location: &S
     )
 }
 
-/// Adds the private keys in this Secret.
-pub(in crate::commands) async fn add_keys(
+/// Reads the private keys in this Secret.
+pub(in crate::commands) async fn read_keys(
     kubernetes: &Kubernetes,
     namespace: &str,
     name: &str,
-    settings: &mut Settings,
-) -> Result<(), Failure> {
+) -> Result<PrivateKeys, Failure> {
     let api = kubernetes.api::<Secret>(namespace);
     let secret = request(format!("reading the private keys in Secret {name}"), api.get(name)).await?;
     let keys = Vec::from_iter(secret.data.unwrap_or_default().into_values().map(|value| value.0));
-    settings.set("AGE_IDENTITIES", name);
-    settings.set("AGE_SECRET", name);
-    settings.set("AGE_IDENTITIES_TEXT", &*String::from_utf8_lossy(&keys.join(&b'\n')));
-    Ok(())
+    Ok(PrivateKeys { place: format!("Secret {name}"), text: keys.join(&b'\n') })
 }

@@ -33,7 +33,7 @@ pub(super) async fn run(
                     "{name} is a directory. For a cluster of that name, write etcdcluster/{name}"
                 ));
             }
-            keys::add(&mut settings, &arguments.keys)?;
+            settings.private_keys = keys::read(&arguments.keys)?;
             let (catalog, found) = read(&settings).await?;
             if found.snapshots == 0 {
                 let hint = catalog

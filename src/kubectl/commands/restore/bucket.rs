@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdSnapshot, RestoreSource, RestoreTarget};
-use etcd_operator_backup::{Catalog, Choice, Protection, Settings, StoredSnapshot, show_time};
+use etcd_operator_backup::{Catalog, Choice, Protection, StoredSnapshot, show_time};
 use etcd_operator_core::{kinds::windows::Target, time::Time};
 use etcd_operator_kubernetes::convert::time::{from_api, from_timestamp, to_api};
 use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::Timestamp};
@@ -49,9 +49,7 @@ pub(super) async fn read(
         return Err(Failure::refused("a PVC and --schedule need the name of the cluster, not a folder"));
     }
     obstacles::check_volumes(kubernetes, namespace, name).await?;
-    let mut settings = Settings::from_env();
-    settings.set("RESTORE_CLUSTER", args.options.of.clone().unwrap_or_default());
-    let mut settings = store::settings(kubernetes, namespace, &location, &args.options, settings).await?;
+    let mut settings = store::settings(kubernetes, namespace, &location, &args.options, args.options.of.clone()).await?;
     progress::show("reading the folder");
     let mut catalog = Catalog::open(&settings).await.map_err(|failure| match &args.secret {
         Some(_) => failure.into(),
@@ -64,7 +62,7 @@ pub(super) async fn read(
         None => catalog.choose(target).await?,
     };
     if let Some(name) = args.identity_secret.clone() {
-        store::add_keys(kubernetes, namespace, &name, &mut settings).await?;
+        settings.private_keys = Some(store::read_keys(kubernetes, namespace, &name).await?);
         location.encryption.get_or_insert_default().secret_ref = Some(LocalObjectReference { name });
     } else if chosen.snapshot.file.ends_with(".age") {
         return Err(Failure::refused(choice::ENCRYPTED));
@@ -109,10 +107,9 @@ pub(super) async fn follow_target(
     let RestoreTarget { time, revision, cluster, .. } = choice.source.target.as_ref()?;
     let time = time.as_ref().map(|time| Target::Time(from_api(time)));
     let target = revision.map(Target::Revision).or(time).unwrap_or(Target::Latest);
-    let mut settings = Settings::from_env();
-    settings.set("RESTORE_CLUSTER", cluster.clone()?);
+    let cluster = cluster.clone()?;
     let read = async {
-        let settings = store::settings(kubernetes, namespace, &choice.folder, &args.options, settings).await;
+        let settings = store::settings(kubernetes, namespace, &choice.folder, &args.options, Some(cluster)).await;
         Catalog::open(&settings.ok()?).await.ok()?.choose(target).await.ok()
     };
     tokio::time::timeout(PATIENCE, read).await.ok()?

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use etcd_operator_backup::{Failure as BackupFailure, Inspected, Settings, inspect};
+use etcd_operator_backup::{Failure as BackupFailure, Inspected, inspect};
 
 use crate::{
     args::backup::KeyArgs,
@@ -13,11 +13,11 @@ use crate::{
 };
 
 pub(super) async fn run(path: &Path, identities: &KeyArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let (mut settings, name) = (Settings::default(), path.display());
+    let name = path.display();
     path.metadata().map_err(Failure::file(path))?;
-    keys::add(&mut settings, identities)?;
+    let private_keys = keys::read(identities)?;
     progress::show("checking the file");
-    match inspect(path, &settings, progress::advance).await {
+    match inspect(path, private_keys, progress::advance).await {
         Ok(Inspected { bytes, keys: None, .. }) => {
             screen.say(format!("{name}: a complete snapshot of {}. The checksum is valid", size(bytes)))
         }

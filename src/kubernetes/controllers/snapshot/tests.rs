@@ -1,4 +1,5 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use etcd_operator_task::Cause;
 use serde_json::{Value, json};
 
 use super::*;
@@ -87,7 +88,7 @@ async fn velero_s_label_marks_a_prefix_restore_as_coming_from_a_backup() {
 #[tokio::test(start_paused = true)]
 async fn a_pod_that_cannot_reach_etcd_tries_the_label_of_the_go_operators_pod() {
     const POD: &str = "/api/v1/namespaces/ns/pods/s-u";
-    let label = async |restarts: u32, failed: &str, affinity: Value| {
+    let label = async |restarts: u32, cause: Cause, affinity: Value| {
         let (api, version) = (FakeApi::default(), etcd_operator_api::API_VERSION);
         api.put(
             &format!("/apis/{version}/namespaces/ns/etcdclusters/db"),
@@ -97,7 +98,7 @@ async fn a_pod_that_cannot_reach_etcd_tries_the_label_of_the_go_operators_pod() 
         let snapshot = json!({"apiVersion": version, "kind": "EtcdSnapshot", "metadata": {"namespace": "ns", "name": "s", "uid": "u"},
             "spec": {"clusterRef": {"name": "db"}, "destination": {"pvc": {"claimName": "backup"}}}});
         api.put(SNAPSHOT, snapshot);
-        let last = json!({"terminated": {"exitCode": 1, "message": json!({"failed": failed}).to_string()}});
+        let last = json!({"terminated": {"exitCode": 1, "message": json!({"failed": {"cause": cause, "message": "why"}}).to_string()}});
         let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": {"containers": []},
             "metadata": {"namespace": "ns", "name": "s-u", "uid": "p", "labels": {labels::MANAGED_BY: "etcd-operator"},
                 "ownerReferences": [{"apiVersion": version, "kind": "EtcdSnapshot", "name": "s", "uid": "u", "controller": true}]},
@@ -111,9 +112,9 @@ async fn a_pod_that_cannot_reach_etcd_tries_the_label_of_the_go_operators_pod() 
         SnapshotReconciler(context(&api).await).reconcile(&snapshot).await.unwrap();
         api.get(POD).unwrap()["metadata"]["labels"][labels::CLUSTER] == "db"
     };
-    let cut_off = etcd_operator_core::kinds::snapshot::CANNOT_READ;
+    let cut_off = Cause::EtcdUnreadable;
     assert!(label(1, cut_off, Value::Null).await && !label(2, cut_off, Value::Null).await);
-    assert!(!label(1, "the bucket does not exist", Value::Null).await);
+    assert!(!label(1, Cause::Transient, Value::Null).await);
     let term = json!({"topologyKey": "a", "labelSelector": {"matchLabels": {labels::CLUSTER: "db"}}});
     assert!(
         !label(

@@ -151,13 +151,10 @@ async fn a_snapshot_that_is_not_kept_goes_after_its_file_and_leaves_no_pod() {
     let pods = "/api/v1/namespaces/ns/pods";
     let path = format!("{pods}/nightly-9-nightly-");
     let pod = scene.api.get(&path).unwrap();
-    let container = &pod["spec"]["containers"][0];
-    assert_eq!(container["command"], json!(["/etcd-operator-agent", "delete-snapshot"]));
-    let given = |name: &str| container["env"].as_array().unwrap().iter().find(|v| v["name"] == name).unwrap();
-    assert_eq!(given("SNAPSHOT_UID")["value"], "nightly-9-123456789");
-    assert_eq!(given("SNAPSHOT_NEWEST")["value"], "nightly-11");
-    assert_eq!(given("SNAPSHOT_NEWEST_UID")["value"], "nightly-11-123456789");
-    assert_eq!(given("SNAPSHOT_NEWEST_SIZE")["value"], "7");
+    assert_eq!(pod["spec"]["containers"][0]["command"], json!(["/etcd-operator-agent", "run"]));
+    let task = &resources::task_of(&pod)["Delete"];
+    assert_eq!(task["uid"], "nightly-9-123456789");
+    assert_eq!(task["newest"], json!({"file": "nightly-11.db", "uid": "nightly-11-123456789", "bytes": 7}));
     assert!(matches!(scene.reconcile().await, Requeue::After(_)));
     assert_eq!(scene.snapshots().len(), 3, "its file may still be there");
 
@@ -221,7 +218,8 @@ async fn a_sample_restore_runs_in_a_bounded_pod_that_is_no_member_and_its_result
     let (spec, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
     assert_eq!(spec["initContainers"][0]["image"], "operator:1");
     assert_eq!(container["image"], "quay.io/coreos/etcd:v3.6.16");
-    assert_eq!(container["command"], json!(["/tools/agent", "verify-snapshot"]));
+    assert_eq!(container["command"], json!(["/tools/agent", "run"]));
+    assert!(resources::task_of(&pod)["Verify"].is_object());
     assert_eq!(
         container["volumeMounts"][0],
         json!({"name": "snapshots", "mountPath": "/snapshot/data", "readOnly": true})
@@ -495,7 +493,7 @@ async fn a_schedule_whose_only_file_is_gone_says_so_and_takes_a_new_snapshot() {
     scene.reconcile().await;
     assert!(scene.schedule().status.clone().unwrap().last_success.is_some());
     let path = "/api/v1/namespaces/ns/pods/check-nightly-1-nightly-";
-    assert_eq!(scene.api.get(path).unwrap()["spec"]["containers"][0]["command"][1], "check-snapshot");
+    assert_eq!(resources::task_of(&scene.api.get(path).unwrap())["Find"]["is_loss_final"], true);
     scene.show::<Pod>(path, |pod| {
         let end = json!({"exitCode": 1, "message": json!({"refused": "it is missing"}).to_string()});
         pod["status"] = json!({"phase": "Running", "containerStatuses": [{"name": "snapshot-agent", "image": "",

@@ -143,10 +143,7 @@ impl ScheduleReconciler {
         let Some(snapshot) = snapshots.iter().find(|s| s.name_any() == pass.name && lacks(s)) else {
             return Ok(false);
         };
-        self.0.patch_status(&**snapshot, json!({"artifact": {"verifiedAt": pass.finished_at}})).await?;
-        // An older CRD drops the field, and that must not stop the schedule.
-        let stored = self.0.stores.get::<EtcdSnapshot>(&snapshot.namespace().unwrap_or_default(), &pass.name);
-        Ok(stored.is_some_and(|stored| !lacks(&stored)))
+        self.mark(snapshot, "verifiedAt", Some(pass.finished_at.clone())).await
     }
 
     async fn begin(&self, schedule: &EtcdSnapshotSchedule, snapshot: &str) -> Result<(), ApiFailure> {

@@ -46,11 +46,9 @@ fn the_new_member_restores_the_recorded_source_at_the_recorded_revision() {
     let settings = PodSettings { operator_image: Some("operator".to_owned()), ..PodSettings::default() };
     let new = JoinInstruction::New { initial_cluster: made.spec.initial_cluster.clone() };
     let pod = json!(resources::pod(&made, &settings, &new).unwrap());
-    let env = pod["spec"]["containers"][0]["env"].as_array().unwrap();
-    for (name, value) in [("PVC_SUBPATH", "a.db"), ("RESTORE_REVISION", "77"), ("QUOTA_BYTES", "2147483648")]
-    {
-        assert!(env.contains(&json!({"name": name, "value": value})), "{env:?}");
-    }
+    let task = &resources::task_of(&pod)["Restore"];
+    assert_eq!(task["source"]["store"]["Volume"]["path"], "a.db");
+    assert_eq!(task["in_place"], json!({"revision": 77, "quota": 2_147_483_648_u64}));
     let other = json!({"spec": {"restoreInPlace": {"source": {"pvc": {"subPath": "b.db"}}}}});
     assert!(member(&edited(&cluster, other)).is_none());
 }
@@ -68,8 +66,7 @@ fn a_file_without_a_hash_is_allowed_only_by_the_source_and_that_begins_the_resto
         let settings = PodSettings { operator_image: Some("operator".to_owned()), ..PodSettings::default() };
         let new = JoinInstruction::New { initial_cluster: made.spec.initial_cluster.clone() };
         let pod = json!(resources::pod(&made, &settings, &new).unwrap());
-        let env = pod["spec"]["containers"][0]["env"].as_array().unwrap();
-        assert_eq!(env.contains(&json!({"name": "RESTORE_ALLOW_MISSING_HASH", "value": "true"})), wanted);
+        assert_eq!(resources::task_of(&pod)["Restore"]["source"]["allow_missing_hash"], wanted);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshotSchedule, labels, names, thousandths};
+use etcd_operator_task::{Record, Task, variables};
 use k8s_openapi::{
     api::core::v1::{EmptyDirVolumeSource, EnvVar, EnvVarSource, ObjectFieldSelector, Pod, Toleration},
     apimachinery::pkg::api::resource::Quantity,
@@ -10,7 +11,7 @@ use k8s_openapi::{
 use kube::ResourceExt;
 use serde_json::json;
 
-use super::{ContainerInputs, Precedence, SNAPSHOTS, agent_pod, sizing, with_helper_spec};
+use super::{ContainerInputs, Precedence, SNAPSHOTS, agent_pod, describe_origin, edit_task, sizing, with_helper_spec};
 use crate::resources::{BuildError, Owner, digest, volumes};
 
 /// Where segments wait for their upload.
@@ -54,23 +55,26 @@ pub(crate) fn recorder_pod(
 ) -> Result<Pod, BuildError> {
     let owner = Owner::of(schedule)?;
     let mut inputs = ContainerInputs::default();
-    inputs.location(&schedule.spec.destination, SNAPSHOTS, false);
-    inputs.renewed_credentials();
-    inputs.etcd(cluster, members);
-    inputs.protection(cluster);
-    inputs.set("TIMELINE", timeline(owner.name, cluster));
-    if let Some(seconds) = schedule.spec.continuous.as_ref().and_then(|own| own.interval_seconds) {
-        inputs.set("SEGMENT_SECONDS", seconds.to_string());
-    }
-    inputs.set("STATUS_PORT", names::RECORDER_PORT.to_string());
+    let destination = &schedule.spec.destination;
+    let interval = schedule.spec.continuous.as_ref().and_then(|own| own.interval_seconds);
+    let task = Task::Record(Record {
+        store: inputs.location(destination, SNAPSHOTS, false),
+        credentials: inputs.renewed_credentials(destination),
+        recipients: destination.packing().recipients,
+        etcd: inputs.etcd(cluster, members),
+        origin: describe_origin(cluster),
+        timeline: timeline(owner.name, cluster),
+        interval_seconds: interval.map_or(5, |seconds| seconds.unsigned_abs().into()),
+        spool: SPOOL.into(),
+        port: names::RECORDER_PORT,
+    });
     let ip = ObjectFieldSelector { field_path: "status.podIP".to_owned(), api_version: None };
     let value_from = Some(EnvVarSource { field_ref: Some(ip), ..Default::default() });
-    inputs.env.push(EnvVar { name: "STATUS_IP".to_owned(), value: None, value_from });
-    inputs.set("SPOOL_DIR", SPOOL);
+    inputs.env.push(EnvVar { name: variables::POD_IP.to_owned(), value: None, value_from });
     inputs.mount(volumes::empty_dir("spool", EmptyDirVolumeSource::default()), SPOOL, false);
 
     let name = names::recorder_pod(owner.name, rand::random());
-    let mut pod = agent_pod(&owner, name, inputs, "record", cluster, image);
+    let mut pod = agent_pod(&owner, name, inputs, &task, cluster, image);
     // Else a LimitRange may add a lower limit.
     let mut resources = sizing::current(&pod);
     for (amounts, amount) in [(&mut resources.requests, SPOOL_REQUEST), (&mut resources.limits, SPOOL_LIMIT)]
@@ -94,15 +98,16 @@ pub(crate) fn recorder_pod(
     });
     pod.spec.get_or_insert_default().tolerations.get_or_insert_default().splice(..0, briefly);
     let mut pod = with_helper_spec(pod, cluster, Precedence::Spec);
-    let mut spec = pod.spec.clone().unwrap_or_default();
-    spec.containers
-        .iter_mut()
-        .flat_map(|agent| &mut agent.env)
-        .for_each(|env| env.retain(|own| own.name != "ETCD_ENDPOINTS"));
+    let mut compared = pod.clone();
+    edit_task(&mut compared, |task| {
+        if let Task::Record(record) = task {
+            record.etcd.endpoints.clear();
+        }
+    });
     // Webhooks read annotations when a Pod is created, so a change of these needs a new Pod too.
     let mut annotations = pod.annotations().clone();
     annotations.retain(|key, _| !labels::is_reserved(key));
-    let hash = digest(&json!([spec, pod.metadata.labels, annotations]).to_string());
+    let hash = digest(&json!([compared.spec, pod.metadata.labels, annotations]).to_string());
     let words: Vec<String> =
         [hash].into_iter().chain(members.iter().map(|member| member.name_any())).collect();
     pod.annotations_mut().insert(labels::RECORDS.to_owned(), words.join(" "));

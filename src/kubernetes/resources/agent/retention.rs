@@ -1,10 +1,11 @@
 //! Builds the Pods that delete a schedule's expired snapshot files, or look for its newest file.
 
 use etcd_operator_api::{EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, SnapshotLocation, labels, names};
+use etcd_operator_task::{Delete, Find, KeepFrom, Newest, Task};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
-use super::{ContainerInputs, Precedence, agent_pod, recorder::timeline, with_helper_spec};
+use super::{ContainerInputs, Precedence, SNAPSHOTS, agent_pod, recorder::timeline, with_helper_spec};
 use crate::resources::{BuildError, Owner};
 
 /// The Pod that deletes the file of the expired `snapshot`, but only if the file of `newest` exists. If `newest` is stored
@@ -23,23 +24,21 @@ pub fn deletion_pod(
 ) -> Result<Pod, BuildError> {
     let (owner, expired) = (Owner::of(schedule)?, Owner::of(snapshot)?);
     let mut inputs = ContainerInputs::default();
-    inputs.snapshot(&with_current_access(snapshot, schedule), expired.uid, false);
-    if location_key(&newest.spec.destination) == location_key(&snapshot.spec.destination) {
-        expect_newest(&mut inputs, newest);
-    }
-    if let Some(next) = next
-        && let Some(status) = &next.status
-        && snapshot.annotations().contains_key(labels::CONTINUOUS)
-        && let Some((artifact, time)) = status.artifact.as_ref().zip(status.started_at.as_ref())
-        && let Some(revision) = artifact.revision
-    {
-        inputs.set("TIMELINE", timeline(owner.name, cluster));
-        inputs.set("KEEP_FROM_REVISION", revision.to_string());
-        inputs.set("KEEP_FROM_FILE", next.spec.destination.file_name(&next.name_any()));
-        inputs.set("KEEP_FROM_TIME", time.0.to_string());
-    }
+    let keep_from = |next: &EtcdSnapshot| {
+        let status = next.status.as_ref()?;
+        let (revision, time) = (status.artifact.as_ref()?.revision?, status.started_at.as_ref()?.0);
+        Some(KeepFrom { timeline: timeline(owner.name, cluster), file: file_name(next), revision, time })
+    };
+    let is_beside = location_key(&newest.spec.destination) == location_key(&snapshot.spec.destination);
+    let task = Task::Delete(Delete {
+        store: inputs.location(with_current_access(snapshot, schedule), SNAPSHOTS, false),
+        file: file_name(snapshot),
+        uid: expired.uid.to_owned(),
+        newest: is_beside.then(|| describe_newest(newest)),
+        keep_from: next.filter(|_| snapshot.annotations().contains_key(labels::CONTINUOUS)).and_then(keep_from),
+    });
     let name = names::snapshot_pod(expired.name, expired.uid);
-    let pod = agent_pod(&owner, name, inputs, "delete-snapshot", cluster, image);
+    let pod = agent_pod(&owner, name, inputs, &task, cluster, image);
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
 
@@ -56,10 +55,10 @@ pub fn finding_pod(
 ) -> Result<Pod, BuildError> {
     let (owner, sought) = (Owner::of(schedule)?, Owner::of(newest)?);
     let mut inputs = ContainerInputs::default();
-    inputs.snapshot(&with_current_access(newest, schedule), sought.uid, true);
-    expect_newest(&mut inputs, newest);
+    let store = inputs.location(with_current_access(newest, schedule), SNAPSHOTS, true);
+    let task = Task::Find(Find { store, newest: describe_newest(newest), is_loss_final: false });
     let name = names::finding_pod(sought.name, sought.uid);
-    let mut pod = agent_pod(&owner, name, inputs, "find-snapshot", cluster, image);
+    let mut pod = agent_pod(&owner, name, inputs, &task, cluster, image);
     pod.annotations_mut().insert(labels::FINDS.to_owned(), sought.name.to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
@@ -76,33 +75,28 @@ pub(crate) fn checking_pod(
 ) -> Result<Pod, BuildError> {
     let (owner, sought) = (Owner::of(schedule)?, Owner::of(newest)?);
     let mut inputs = ContainerInputs::default();
-    inputs.snapshot(&with_current_access(newest, schedule), sought.uid, true);
-    expect_newest(&mut inputs, newest);
+    let store = inputs.location(with_current_access(newest, schedule), SNAPSHOTS, true);
     // A file that was copied to its place has lost the UID, and can be restored all the same.
-    inputs.env.retain(|variable| variable.name != "SNAPSHOT_NEWEST_UID");
+    let task = Task::Find(Find { store, newest: Newest { uid: None, ..describe_newest(newest) }, is_loss_final: true });
     let name = names::checking_pod(sought.name, sought.uid);
-    let mut pod = agent_pod(&owner, name, inputs, "check-snapshot", cluster, image);
+    let mut pod = agent_pod(&owner, name, inputs, &task, cluster, image);
     pod.annotations_mut().insert(labels::CHECKS.to_owned(), sought.name.to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
 
-/// A copy of the EtcdSnapshot with the schedule's current Secret references and store settings, if both name the same location.
-pub(super) fn with_current_access(snapshot: &EtcdSnapshot, schedule: &EtcdSnapshotSchedule) -> EtcdSnapshot {
-    let (mut snapshot, current) = (snapshot.clone(), schedule.spec.destination.clone());
-    let had = &mut snapshot.spec.destination;
-    if location_key(had) == location_key(&current) {
-        (had.s3, had.azure, had.gcs) = (current.s3, current.azure, current.gcs);
-    }
-    snapshot
+/// Where the snapshot is. The schedule has today's Secret references and store settings, if it names the same location.
+pub(super) fn with_current_access<'a>(snapshot: &'a EtcdSnapshot, schedule: &'a EtcdSnapshotSchedule) -> &'a SnapshotLocation {
+    let (had, current) = (&snapshot.spec.destination, &schedule.spec.destination);
+    if location_key(had) == location_key(current) { current } else { had }
 }
 
-fn expect_newest(inputs: &mut ContainerInputs, newest: &EtcdSnapshot) {
-    inputs.set("SNAPSHOT_NEWEST", newest.name_any());
-    inputs.set("SNAPSHOT_NEWEST_FILE", newest.spec.destination.file_name(&newest.name_any()));
-    inputs.set("SNAPSHOT_NEWEST_UID", newest.uid().unwrap_or_default());
-    if let Some(size) = newest.status.as_ref().and_then(|status| status.artifact.as_ref()?.size_bytes) {
-        inputs.set("SNAPSHOT_NEWEST_SIZE", size.to_string());
-    }
+pub(super) fn file_name(snapshot: &EtcdSnapshot) -> String {
+    snapshot.spec.destination.file_name(&snapshot.name_any())
+}
+
+fn describe_newest(newest: &EtcdSnapshot) -> Newest {
+    let bytes = newest.status.as_ref().and_then(|status| status.artifact.as_ref()?.size_bytes);
+    Newest { file: file_name(newest), uid: newest.uid(), bytes: bytes.map(i64::unsigned_abs) }
 }
 
 /// A comparable key for where snapshots are stored, regardless of credentials, compression and encryption.

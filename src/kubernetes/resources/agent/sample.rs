@@ -3,6 +3,7 @@
 
 use etcd_operator_api::{EtcdCluster, EtcdOptions, EtcdSnapshot, EtcdSnapshotSchedule, labels, names};
 use etcd_operator_core::ids::PeerUrl;
+use etcd_operator_task::{Member, RUN, Task, Verify};
 use k8s_openapi::{
     api::core::v1::{EmptyDirVolumeSource, Pod, Volume},
     apimachinery::pkg::api::resource::Quantity,
@@ -10,12 +11,11 @@ use k8s_openapi::{
 use kube::ResourceExt;
 
 use super::{
-    ContainerInputs, Precedence, TOOLS, agent_pod, install_container, sizing, tools, with_helper_spec,
+    ContainerInputs, Precedence, SNAPSHOTS, TOOLS, agent_pod, install_container, retention::{file_name, with_current_access}, sizing, tools, with_helper_spec,
 };
 use crate::resources::revision;
 use crate::resources::{BuildError, Owner, PodSettings, flags::DATA_DIR, scheduling::anti_affinity};
 
-const COMMAND: &str = "verify-snapshot";
 const MEMBER: &str = "sample";
 /// MiB of scratch space beside the data. etcd's two log files take 123, and the database grows in steps of 16.
 const SPARE: u64 = 256;
@@ -53,32 +53,30 @@ pub fn verification_pod(
     let room = Quantity(format!("{mebibytes}Mi"));
 
     let mut inputs = ContainerInputs::default();
-    inputs.snapshot(&super::retention::with_current_access(snapshot, schedule), sample.uid, true);
     // The schedule may have got its Secret after the snapshot was taken.
     let has_keys = schedule.spec.destination.encryption.is_some();
-    inputs.private_keys(if has_keys { &schedule.spec.destination } else { &snapshot.spec.destination });
-    if let Some(previous) = previous {
-        inputs.set("SNAPSHOT_PREVIOUS_FILE", previous.spec.destination.file_name(&previous.name_any()));
-    }
-    inputs.set(
-        "SNAPSHOT_CHECKSUM",
-        artifact.and_then(|artifact| artifact.checksum.clone()).unwrap_or_default(),
-    );
     let peer = format!("http://127.0.0.1:{}", names::PEER_PORT);
-    inputs.set("ETCD_DATA_DIR", DATA_DIR);
-    inputs.set("ETCD_MEMBER_NAME", MEMBER);
-    inputs.set("ETCD_INITIAL_CLUSTER", PeerUrl(peer.clone()).entries(MEMBER));
-    inputs.set("ETCD_INITIAL_CLUSTER_TOKEN", sample.uid);
-    inputs.set("ETCD_PEER_URLS", peer);
-    inputs.set("ETCD_CLIENT_PORT", names::CLIENT_PORT.to_string());
-    // With a user name, a restore accepts data with authentication on. Nothing logs in here.
-    inputs.set("ETCD_USERNAME", "root");
+    let task = Task::Verify(Verify {
+        store: inputs.location(with_current_access(snapshot, schedule), SNAPSHOTS, true),
+        file: file_name(snapshot),
+        checksum: artifact.and_then(|artifact| artifact.checksum.clone()),
+        previous_file: previous.map(file_name),
+        private_keys: inputs.private_keys(if has_keys { &schedule.spec.destination } else { &snapshot.spec.destination }),
+        member: Member {
+            data_dir: DATA_DIR.into(),
+            name: MEMBER.to_owned(),
+            initial_cluster: PeerUrl(peer.clone()).entries(MEMBER),
+            token: sample.uid.to_owned(),
+            peer_urls: peer,
+        },
+        port: names::CLIENT_PORT,
+    });
     inputs.mount(tools(), TOOLS, true);
     let empty_dir = Some(EmptyDirVolumeSource { size_limit: Some(room.clone()), ..Default::default() });
     inputs.mount(Volume { name: "scratch".to_owned(), empty_dir, ..Default::default() }, DATA_DIR, false);
 
     let name = names::verification_pod(sample.name, sample.uid);
-    let mut pod = agent_pod(&owner, name, inputs, COMMAND, cluster, &image);
+    let mut pod = agent_pod(&owner, name, inputs, &task, cluster, &image);
     pod.annotations_mut().insert(labels::VERIFIES.to_owned(), sample.name.to_owned());
     let spec = pod.spec.get_or_insert_default();
     spec.init_containers = Some(vec![install_container(own_image)]);
@@ -87,7 +85,7 @@ pub fn verification_pod(
         anti_affinity(&cluster.name_any()).pod_anti_affinity;
     for container in &mut spec.containers {
         container.name = names::RESTORE_CONTAINER.to_owned();
-        container.command = Some(vec![format!("{TOOLS}/agent"), COMMAND.to_owned()]);
+        container.command = Some(vec![format!("{TOOLS}/agent"), RUN.to_owned()]);
     }
     // It may use as much memory as a member. Its request stays small, so a node under pressure evicts it early.
     let mut resources = sizing::default_resources(cluster);

@@ -2,6 +2,7 @@
 
 use etcd_operator_core::view::JoinInstruction;
 use serde::de::DeserializeOwned;
+use etcd_operator_task::variables;
 use serde_json::{Value, json};
 
 use super::*;
@@ -267,6 +268,7 @@ fn members_on_volumes_are_safe_to_evict_unless_the_spec_or_the_pod_says_otherwis
 #[test]
 fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_if_it_cannot() {
     use etcd_operator_core::view::NotRaised;
+    use etcd_operator_task::{Cause, Error, Outcome};
 
     use crate::cache::Watched as _;
     let member = member(&cluster(json!({})));
@@ -276,8 +278,12 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     };
     let (pod, plain) = (built(settings(), false).unwrap(), built(settings(), true).unwrap());
     let (agent, etcd) = (&pod["spec"]["containers"][0], &plain["spec"]["containers"][0]);
-    assert_eq!(agent["command"], json!(["/tools/agent", "raise-revision", "etcd"]));
-    for field in ["image", "args", "env", "resources", "securityContext"] {
+    assert_eq!(agent["command"], json!(["/tools/agent", "run", "etcd"]));
+    assert_eq!(agent["env"].as_array().unwrap().split_last().unwrap().1, etcd["env"].as_array().unwrap());
+    let mut identified: Pod = serde_json::from_value(pod.clone()).unwrap();
+    resources::set_cluster_id(&mut identified, Some("c1"));
+    assert_eq!(task_of(&json!(identified)), json!({"RaiseRevision": {"cluster_id": "c1"}}));
+    for field in ["image", "args", "resources", "securityContext"] {
         assert_eq!(agent[field], etcd[field], "{field}");
     }
     assert!(built(PodSettings::default(), false).is_err());
@@ -301,27 +307,30 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert_eq!(seen(&pod, "etcd", running.clone()), (false, false, None), "without a probe it looks Ready");
     assert_eq!(seen(&pod, "etcd", ended(0, "")), (true, false, None));
     assert_eq!(seen(&pod, "etcd", no_image.clone()), (false, false, None), "etcd needs that image too");
-    assert_eq!(seen(&pod, "etcd", ended(1, "why")), (false, false, Some(NotRaised::Blocked("why".into()))));
+    let failed = |cause| Outcome::Failed(Error { cause, message: "why".into() });
+    for message in ["why".to_owned(), json!(failed(Cause::Transient)).to_string()] {
+        assert_eq!(seen(&pod, "etcd", ended(1, &message)), (false, false, Some(NotRaised::Blocked("why".into()))));
+    }
     assert!(matches!(seen(&pod, "etcd", ended(101, "")), (false, _, Some(NotRaised::Blocked(_)))));
     assert!(matches!(seen(&pod, "install-tools", no_image), (false, _, Some(NotRaised::Blocked(_)))));
-    assert!(matches!(seen(&plain, "etcd", running.clone()), (true, _, Some(NotRaised::Skipped(_)))));
+    assert!(matches!(seen(&plain, "etcd", running), (true, _, Some(NotRaised::Skipped(_)))));
 
-    for (message, has_damaged_wal) in
-        [("", false), (etcd_operator_core::termination_message::AFTER_WAL_REPAIR, true)]
-    {
+    let raised = |has_repaired_wal| Outcome::Raised { message: String::new(), has_repaired_wal };
+    for (outcome, has_damaged_wal) in [(raised(false), false), (raised(true), true), (failed(Cause::Transient), false), (failed(Cause::AfterWalRepair), true)] {
         let mut pod = pod.clone();
-        pod["status"] = json!({"containerStatuses": [{"name": "etcd", "state": ended(0, message)}]});
+        pod["status"] = json!({"containerStatuses": [{"name": "etcd", "state": ended(0, &json!(outcome).to_string())}]});
         let mut pod: Pod = serde_json::from_value(pod).unwrap();
         pod.prune();
         assert_eq!(crate::convert::observed::pod(&pod, &member).has_damaged_wal, has_damaged_wal);
     }
+}
 
-    // The agent of 15dba874 let etcd start after a failure.
-    let mut earlier = plain.clone();
-    earlier["spec"]["initContainers"] = json!([{"name": "install-tools"}, {"name": "raise-revision"}]);
-    assert!(crate::convert::observed::pod(&serde_json::from_value(earlier.clone()).unwrap(), &member).ended);
-    assert_eq!(seen(&earlier, "etcd", running), (false, false, None));
-    assert_eq!(seen(&earlier, "etcd", ended(0, "")), (false, false, None));
+/// The task of a helper Pod, as JSON.
+pub(crate) fn task_of(pod: &Value) -> Value {
+    let mut variables = pod["spec"]["containers"][0]["env"].as_array().unwrap().iter();
+    let text = variables.find(|it| it["name"] == variables::TASK).unwrap()["value"].as_str().unwrap();
+    assert!(!text.contains('$'), "the kubelet would expand {text}");
+    serde_json::from_str(text).unwrap()
 }
 
 fn in_bucket(key: &str, secret: &str) -> Value {
@@ -352,7 +361,7 @@ fn a_recorder_mounts_the_keys_of_the_store_and_no_other_secret_beside_them() {
     let files =
         Vec::from_iter(secret["items"].as_array().unwrap().iter().map(|item| item["path"].as_str().unwrap()));
     assert_eq!((&secret["secretName"], &secret["optional"]), (&json!("keys"), &json!(true)));
-    assert_eq!(files, ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "S3_CA"]);
+    assert_eq!(files, ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "STORE_CA"]);
 }
 
 #[test]
@@ -360,9 +369,9 @@ fn a_restore_into_a_new_cluster_sets_the_password_of_root() {
     for named in [Value::Null, json!({"name": "r"})] {
         let auth = json!({"enabled": true, "allowPlaintext": true, "rootCredentialsSecretRef": named});
         let source = json!({"pvc": {"claimName": "backups", "subPath": "one.db"}});
-        let pod = member_pod(json!({"auth": auth, "bootstrap": {"restore": {"source": source}}})).to_string();
-        assert!(pod.contains("restore-agent"), "{pod}");
-        assert!(pod.contains("RESTORE_ROOT_PASSWORD"), "{pod}");
+        let pod = member_pod(json!({"auth": auth, "bootstrap": {"restore": {"source": source}}}));
+        assert!(task_of(&pod)["Restore"].is_object(), "{pod}");
+        assert!(pod.to_string().contains(variables::RESTORED_PASSWORD), "{pod}");
     }
 }
 

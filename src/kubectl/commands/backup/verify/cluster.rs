@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use etcd_operator_api::{EtcdSnapshotSchedule, RestorableWindow, SnapshotLocation};
-use etcd_operator_backup::{Audit, Catalog, Settings};
+use etcd_operator_backup::{Audit, Catalog};
 use etcd_operator_core::kinds::windows::Span;
 use etcd_operator_kubernetes::resources::location_key;
 use kube::ResourceExt as _;
@@ -41,13 +41,12 @@ pub(super) async fn verify(
             None => format!("{cluster} is no directory, and has no schedule and no complete EtcdSnapshot"),
         }));
     }
-    let mut common = Settings::from_env();
-    common.set("RESTORE_CLUSTER", &cluster);
-    keys::add(&mut common, &arguments.keys)?;
+    let private_keys = keys::read(&arguments.keys)?;
     for location in stores {
         let found = async {
-            let settings =
-                settings(kubernetes, &namespace, location, &arguments.options, common.clone()).await?;
+            let mut settings =
+                settings(kubernetes, &namespace, location, &arguments.options, Some(cluster.clone())).await?;
+            settings.private_keys.clone_from(&private_keys);
             read(&settings).await.map_err(|failure| Failure::refused(advise(&failure, location)))
         };
         match found.await {
@@ -135,9 +134,7 @@ mod tests {
 
     #[tokio::test]
     async fn objects_that_promise_more_than_the_store_has_are_named() {
-        let mut settings = Settings::default();
-        settings.set(
-            "PVC_MOUNT_PATH",
+        let settings = etcd_operator_backup::Settings::of_directory(
             concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/backups-v1-users"),
         );
         let (catalog, found) = read(&settings).await.unwrap();
