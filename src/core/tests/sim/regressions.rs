@@ -1,8 +1,10 @@
-//! Rare situations that the operator or a property must get right. Each test runs a seed or a script, which must reach the
-//! situation, break no property and converge. If a seed no longer gets there, the failure says how to find another.
+//! Rare situations that the operator or a property must get right. Each test is a script, which must reach its situation, break
+//! no property and converge.
+
+mod certificates;
+mod slow;
 
 use etcd_operator_core::{
-    certificates::{Certificates, Port},
     disk::MIB,
     reason::Reason,
     record::{LastGood, RestoreStage},
@@ -13,52 +15,14 @@ use etcd_operator_core::{
 
 use super::{
     calls::ApiCall,
-    certificates::RIGHT_DOMAIN,
-    edits::EDITS,
     etcd::{Listed, Process},
     kube::{M, PodObj, member_of, name_of},
     load::{Breakdown, Flaw, USUAL_MEMORY},
     observer::{Event, Moment, Situation},
-    restores::{RESTORES, Restores},
-    rotations::ROTATIONS,
-    run,
-    schedule::{self, Outcome},
-    script,
+    restores::Restores,
+    schedule, script,
     world::World,
 };
-
-/// The schedule at this offset in its family reaches the situation, breaks no property, and converges.
-fn converges(first: u64, offset: u64, situation: Situation) {
-    let play = |seed| {
-        let outcome = schedule::observed(seed, situation);
-        if let Some(message) = &outcome.violation {
-            run::fail(seed, message);
-        }
-        outcome
-    };
-    let fits = |outcome: &Outcome| outcome.met == situation.len() && outcome.converged.is_some();
-    let outcome = play(first + offset);
-    if fits(&outcome) {
-        return;
-    }
-    let advice = match run::setting("SIM_SEARCH").map(|count| run::seeds(first, count)) {
-        None => format!(
-            "To find another seed, run: SIM_SEARCH=10000 cargo test --test simulation {}",
-            std::thread::current().name().unwrap_or("regressions")
-        ),
-        Some(seeds) => match run::find(seeds.clone(), |seed| fits(&play(seed)).then_some(())) {
-            Some((seed, ())) => format!("Replace {offset} with {} in {}", seed - first, file!()),
-            None => format!("The search found no other seed. Continue with SIM_FROM={}", seeds.end - first),
-        },
-    };
-    let end = if outcome.converged.is_some() { "converges" } else { "does not have to converge" };
-    panic!(
-        "seed {} meets {} of the situation's {} conditions, and {end}. {advice}",
-        first + offset,
-        outcome.met,
-        situation.len()
-    );
-}
 
 impl Moment<'_> {
     fn cluster(&self) -> Option<&ClusterView> {
@@ -98,6 +62,10 @@ impl Moment<'_> {
         self.w.main_instance().is_some_and(|n| self.w.etcd.has_quorum(n))
     }
 
+    fn has_dead_link(&self) -> bool {
+        self.w.load.as_ref().is_some_and(|load| load.links.dropped.is_some())
+    }
+
     fn has_permit(&self) -> bool {
         self.member().is_some_and(|member| member.permit.is_some())
     }
@@ -120,16 +88,6 @@ impl Moment<'_> {
 
     fn runs_3_7(&self) -> bool {
         self.w.version_of(self.m).is_some_and(|version| version.minor == 7)
-    }
-
-    fn peer_certificate(&self) -> Option<&Certificates> {
-        self.w.certificates_of(&self.pod()?.view.uid, Port::Peer)
-    }
-
-    /// The name of the copy that the Pod mounts, if that copy has wrong SANs.
-    fn wrong_copy(&self) -> Option<&String> {
-        self.peer_certificate().filter(|has| !has.names.contains(RIGHT_DOMAIN))?;
-        self.pod()?.made_from.tls.peer.as_ref()
     }
 
     /// The stage of the restore in place, and whether this member gets the restored data.
@@ -199,49 +157,42 @@ fn roll_back_a_cure(w: &mut World) -> M {
     m
 }
 
+/// The member that leads etcd.
+fn leader(w: &World) -> M {
+    let etcd = &w.etcd.instances[0];
+    etcd.by_id(etcd.leader.unwrap()).unwrap().m
+}
+
+/// Asks for a restore in place that saves the data first.
+fn ask_restore(w: &mut World) {
+    w.restores = Some(Restores::new(false));
+    w.ask_restore(w.cluster_id());
+    w.server.edit_cluster(|c| {
+        let request = c.view.in_place.as_mut().unwrap();
+        (request.snapshot, request.stop_first) = (Some(SnapshotState::Running(None)), false);
+    });
+}
+
 #[test]
 fn a_restored_members_pod_loses_its_annotations() {
-    converges(
-        RESTORES.start,
-        241,
+    let steps = |w: &mut World| {
+        ask_restore(w);
+        let m = w.wait_for(|w| {
+            let m = member_of(w.in_place()?.member.as_str())?;
+            w.server.pod(m)?.view.restore.is_none().then_some(m)
+        });
+        w.server.edit_pod(m, |p| p.view.instruction = None);
+        w.wait_until(|w| w.in_place().is_some_and(|r| r.stage == RestoreStage::Restored));
+    };
+    script::run(
+        3,
+        steps,
         &[|at| {
             at.restore() == Some((RestoreStage::Starting, true))
                 && at.process().is_none()
                 && at.pod().is_some_and(|p| {
                     p.view.instruction.is_none() && p.view.restore.is_none() && !p.view.deleting
                 })
-        }],
-    );
-}
-
-#[test]
-fn a_learner_gets_wrong_sans_after_the_canary_has_passed() {
-    converges(
-        ROTATIONS.start,
-        26,
-        &[|at| {
-            let is_canary = |other: &Moment<'_>| {
-                other.wrong_copy() == at.wrong_copy() && other.process().is_some_and(|p| at.w.etcd.serves(p))
-            };
-            at.is_learner()
-                && at.wrong_copy().is_some()
-                && at.process().is_none()
-                && at.pod().is_some_and(|pod| pod.view.restarts > 0)
-                && at.another(is_canary)
-        }],
-    );
-}
-
-#[test]
-fn members_mount_both_copies_and_both_have_wrong_sans() {
-    converges(
-        ROTATIONS.start,
-        1,
-        &[|at| {
-            !at.has_quorum()
-                && at
-                    .wrong_copy()
-                    .is_some_and(|own| at.another(|other| other.wrong_copy().is_some_and(|copy| copy != own)))
         }],
     );
 }
@@ -304,12 +255,7 @@ fn a_member_without_a_quorum_restarts_for_a_new_spec() {
 #[test]
 fn a_restore_fences_members_whose_restart_is_permitted() {
     let steps = |w: &mut World| {
-        w.restores = Some(Restores::new(false));
-        w.ask_restore(w.cluster_id());
-        w.server.edit_cluster(|c| {
-            let request = c.view.in_place.as_mut().unwrap();
-            (request.snapshot, request.stop_first) = (Some(SnapshotState::Running(None)), false);
-        });
+        ask_restore(w);
         // Fencing begins in the round after the data is saved.
         w.wait_until(|w| w.server.cluster.as_ref().unwrap().saved.is_some());
         // After a write with an unknown outcome, two members can have a permit.
@@ -332,9 +278,19 @@ fn a_restore_fences_members_whose_restart_is_permitted() {
 
 #[test]
 fn the_operator_restarts_during_a_crash_loop() {
-    converges(
-        EDITS.start,
-        33,
+    let steps = |w: &mut World| {
+        w.begin_edits(true, false);
+        w.exceed_usual_memory();
+        let loops = |pod: &PodObj| pod.killed.is_some_and(|(_, times)| times >= 3);
+        w.wait_until(|w| w.etcd.processes.is_empty() && w.server.pods.iter().all(|pod| loops(pod)));
+        schedule::crash(w);
+        w.run_for(10);
+        w.set_memory_limit(AMPLE_MEMORY);
+        w.wait_for_writes();
+    };
+    script::run(
+        3,
+        steps,
         &[|at| {
             let crashes = at.pod().and_then(|pod| pod.killed).map_or(0, |(_, times)| times);
             matches!(at.event, Event::OperatorStarted)
@@ -384,9 +340,21 @@ fn more_memory_ends_the_failures_of_a_defragmentation() {
 
 #[test]
 fn a_minor_is_reverted_after_etcd_has_migrated_the_data() {
-    converges(
-        EDITS.start,
-        51,
+    let steps = |w: &mut World| {
+        w.begin_edits(true, false);
+        let before = w.spec();
+        upgrade(w);
+        w.wait_until(|w| w.load.as_ref().is_some_and(|load| load.cluster_version == 7));
+        w.set_spec(before, false);
+        // Members that fail now must not go back to the last good version either.
+        w.exceed_usual_memory();
+        w.run_for(100);
+        w.set_memory_limit(AMPLE_MEMORY);
+        w.wait_for_writes();
+    };
+    script::run(
+        3,
+        steps,
         &[|at| {
             let is_migrated = at.w.load.as_ref().is_some_and(|load| load.cluster_version == 7);
             let is_reverted =
@@ -428,8 +396,7 @@ fn a_member_runs_out_of_memory_after_its_permit_was_withdrawn() {
 fn a_member_that_is_to_leave_is_cut_off_from_the_leader() {
     let steps = |w: &mut World| {
         w.begin_edits(true, false);
-        let etcd = &w.etcd.instances[0];
-        let leader = etcd.by_id(etcd.leader.unwrap()).unwrap().m;
+        let leader = leader(w);
         let m = (leader + 1) % 3;
         w.load().links.dropped = Some((leader, m, w.now));
         w.server.delete_member(m, w.now);
@@ -588,8 +555,7 @@ fn the_leader_hands_over_to_the_voter_that_reaches_a_member_which_it_does_not() 
     let steps = |w: &mut World| {
         w.begin_edits(false, false);
         w.run_for(100);
-        let etcd = &w.etcd.instances[0];
-        let (leader, term) = (etcd.by_id(etcd.leader.unwrap()).unwrap().m, etcd.term);
+        let (leader, term) = (leader(w), w.etcd.instances[0].term);
         w.load().links.dropped = Some((leader, (leader + 1) % 3, w.now));
         w.run_for(60);
         w.require(w.etcd.processes.iter().all(|p| w.etcd.serves(p)), "a member is still cut off after 90 s");
@@ -604,59 +570,40 @@ fn the_leader_hands_over_to_the_voter_that_reaches_a_member_which_it_does_not() 
 }
 
 #[test]
-fn a_drain_follows_a_transfer_for_a_dead_link() {
-    converges(
-        EDITS.start,
-        4_282,
-        &[|at| at.w.load.as_ref().is_some_and(|load| load.links.dropped.is_some()) && at.has_permit()],
+fn no_drain_evicts_the_new_leader_after_a_transfer_for_a_dead_link() {
+    let steps = |w: &mut World| {
+        w.begin_edits(false, false);
+        w.run_for(100);
+        let first = leader(w);
+        w.load().links.dropped = Some((first, (first + 1) % 3, w.now));
+        w.wait_until(|w| leader(w) != first);
+        // The member that was cut off is Ready again, and reaches only the new leader.
+        for _ in 0..60 {
+            w.run_for(1);
+            w.require(w.server.pdb_refuses, "the PDB allows the eviction of the leader");
+        }
+    };
+    script::run(
+        3,
+        steps,
+        &[
+            |at| at.has_quorum() && at.process().is_some_and(|p| p.apart),
+            |at| at.pod().is_some_and(|pod| !pod.view.ready),
+            |at| at.has_dead_link() && at.pod().is_some_and(|pod| pod.view.ready),
+        ],
     );
 }
 
-/// The schedules that have found a fault, and that no short script reaches.
-mod slow {
-    use super::*;
-    use crate::sim::{
-        defrags::DEFRAGS, disasters::DISASTERS, fences::FENCES, history::HISTORY, nodes::NODES,
-        outages::OUTAGES, rotations::ROTATIONS, slow::SLOW, tls_transitions,
-    };
-
-    #[test]
-    fn no_restart_defragmentation_or_crash_in_these_schedules_breaks_a_property() {
-        let outages = [
-            466, 919, 1_265, 1_772, 4_019, 4_097, 4_108, 4_286, 4_603, 5_536, 5_625, 6_612, 7_002, 7_165,
-            7_579, 7_697, 8_186, 9_954, 11_561, 11_933, 12_394, 12_633, 12_828, 13_765, 17_254, 17_435,
-        ]
-        .map(|offset| OUTAGES.start + offset);
-        let edits = [
-            609, 1_155, 1_940, 2_056, 2_963, 4_982, 5_838, 6_773, 6_879, 8_122, 8_377, 8_833, 8_941, 9_574,
-            9_937, 9_975, 10_403, 10_678, 11_293, 11_375, 11_957, 12_001, 13_755, 14_585, 19_168,
-        ]
-        .map(|offset| EDITS.start + offset);
-        let slow = [
-            89, 249, 273, 383, 573, 647, 675, 1_125, 2_843, 2_927, 2_985, 4_059, 4_473, 4_925, 5_721, 6_851,
-            6_879, 7_811, 8_159, 9_782, 10_515, 12_873, 12_887, 14_105, 15_371, 15_407, 15_695, 16_463,
-            16_706, 16_771, 17_594, 17_759, 18_183, 18_859, 20_555,
-        ]
-        .map(|offset| SLOW.start + offset);
-        let history =
-            [551, 946, 1_031, 1_928, 2_830, 2_864, 11_319, 12_407].map(|offset| HISTORY.start + offset);
-        let others = [
-            DEFRAGS.start + 16_691,
-            DISASTERS.start + 17_881,
-            FENCES.start + 11_549,
-            NODES.start + 1_247,
-            NODES.start + 10_546,
-            ROTATIONS.start + 4_353,
-            ROTATIONS.start + 8_453,
-            tls_transitions::FIRST + 203,
-            tls_transitions::FIRST + 11_022,
-            tls_transitions::FIRST + 13_492,
-            tls_transitions::FIRST + 16_189,
-        ];
-        for seed in outages.into_iter().chain(edits).chain(slow).chain(history).chain(others) {
-            if let Some(message) = schedule::run(seed, None).violation {
-                run::fail(seed, &message);
-            }
-        }
+#[test]
+fn a_link_dies_while_a_member_restarts() {
+    for other in [1, 2] {
+        let steps = |w: &mut World| {
+            w.begin_edits(false, false);
+            w.set_memory_limit(AMPLE_MEMORY);
+            let m = w.wait_for(|w| w.server.members.iter().find(|o| o.view.permit.is_some()).map(|o| o.m));
+            w.load().links.dropped = Some((m, (m + other) % 3, w.now));
+            w.run_for(100);
+        };
+        script::run(3, steps, &[|at| at.has_dead_link() && at.has_permit()]);
     }
 }

@@ -17,9 +17,21 @@ const PATIENCE: u64 = 400;
 /// Runs the script on a formed cluster. It must reach the situation and break no property, and then the cluster must converge.
 #[track_caller]
 pub(crate) fn run(replicas: usize, script: impl FnOnce(&mut World), situation: Situation) {
+    run_prepared(replicas, |_| (), script, situation);
+}
+
+/// As [`run`], but `prepare` changes the world before the cluster forms.
+#[track_caller]
+pub(crate) fn run_prepared(
+    replicas: usize,
+    prepare: impl FnOnce(&mut World),
+    script: impl FnOnce(&mut World),
+    situation: Situation,
+) {
     let mut w = World::new(1, None, false);
     (w.server, w.rewriter) = (Server::new(replicas, false), false);
     w.server.with_real_sizes();
+    prepare(&mut w);
     fair(&mut w);
     (w.observer, w.story) = (Some(Observer::new(situation, &w)), Some(Story::default()));
     script(&mut w);
