@@ -107,7 +107,7 @@ pub(crate) struct State {
 /// Clones share everything.
 #[derive(Clone)]
 pub(crate) struct Api {
-    server: ApiServer,
+    pub(crate) server: ApiServer,
     state: Arc<Mutex<State>>,
     changed: watch::Sender<()>,
 }

@@ -6,15 +6,19 @@
 //! `tests/e2e/on_testbed/slow/fields.rs` makes a sample of the same edits on a real Kubernetes.
 
 #[path = "../../actors/tests/world"]
-#[allow(dead_code, reason = "only its API server and its etcd are used here")]
+#[allow(dead_code, reason = "only its fakes are used here")]
 mod actors_world {
     use super::fake_api;
 
     pub(crate) mod api_server;
+    pub(crate) mod controllers;
     pub(crate) mod etcd;
     pub(crate) mod etcd_ports;
     pub(crate) mod faults;
+    pub(crate) mod hooks;
     pub(crate) mod journal;
+    pub(crate) mod kubelet;
+    pub(crate) mod objects;
     pub(crate) mod shared;
     pub(crate) mod users;
 }

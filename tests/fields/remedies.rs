@@ -502,8 +502,7 @@ fn a_recovery_that_is_requested_right_after_the_loss_ends_when_its_survivor_serv
         world.shared.lock().etcd.sizes.extend(members.iter().map(|member| (member.id, (size, size))));
         until("/dbSizeBytes", json!(size), LIMIT).await;
         let survivor = members.remove(0).name;
-        world.shared.lock().held.extend(members.into_iter().map(|member| member.name));
-        world.shared.news.notify_one();
+        members.iter().for_each(|member| world.break_machine(&member.name));
         until("/readyMembers", json!(0), LIMIT).await;
         annotate(api, labels::RECOVER_FROM, &format!("{survivor} force")).await;
         until("/recovery/phase", json!("Returning"), LIMIT).await;

@@ -2,7 +2,10 @@
 
 use std::{
     num::NonZeroU32,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -30,7 +33,7 @@ use serde_json::{Value, json};
 use tokio::{runtime::Runtime, task::JoinHandle, time::Instant};
 
 use super::{
-    actors_world::{etcd_ports::FakeEtcd, shared::Shared},
+    actors_world::{etcd_ports::FakeEtcd, kubelet::Kubelet, objects::Fields as _, shared::Shared},
     api::{Api, NAMESPACE},
     edits::{NAME, manifest},
     outcome::Outcome,
@@ -51,7 +54,10 @@ pub(crate) struct World {
     pub(crate) api: Api,
     pub(crate) shared: Arc<Shared>,
     pub(crate) runtime: Runtime,
+    kubelet: Kubelet,
     takes_snapshots: bool,
+    /// The number of members that have got a name.
+    named: Arc<AtomicU64>,
     operator: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -69,7 +75,7 @@ impl World {
     fn with(seed: u64, takes_snapshots: bool) -> Self {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-        let (api, shared) = runtime.block_on(async {
+        let (api, shared, kubelet) = runtime.block_on(async {
             // The operator signs certificates by the system clock.
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
             let shared = Shared::new(seed, Clock::seeded(now, seed));
@@ -77,12 +83,11 @@ impl World {
             for name in ["a", "b"] {
                 create_secret(&api, name, json!({})).await;
             }
-            tokio::spawn(
-                Platform { api: api.clone(), world: shared.clone(), attempts: Default::default() }.run(),
-            );
-            (api, shared)
+            let kubelet = Platform::start(api.clone(), shared.clone());
+            (api, shared, kubelet)
         });
-        let world = Self { api, shared, runtime, takes_snapshots, operator: Mutex::default() };
+        let (named, operator) = (Arc::default(), Mutex::default());
+        let world = Self { api, shared, runtime, kubelet, takes_snapshots, named, operator };
         world.start_operator();
         world
     }
@@ -90,7 +95,8 @@ impl World {
     /// Starts the operator unless it runs.
     pub(crate) fn start_operator(&self) {
         let _inside = self.runtime.enter();
-        let start = || tokio::spawn(operator(self.api.client(), self.shared.clone(), self.takes_snapshots));
+        let (shared, named) = (self.shared.clone(), self.named.clone());
+        let start = || tokio::spawn(operator(self.api.client(), shared, named, self.takes_snapshots));
         self.operator.lock().unwrap().get_or_insert_with(start);
     }
 
@@ -98,6 +104,13 @@ impl World {
     pub(crate) fn kill_operator(&self) {
         self.api.state().process += 1;
         self.operator.lock().unwrap().take().inspect(JoinHandle::abort);
+    }
+
+    /// The member's process ends, and crashes at each start from now on.
+    pub(crate) fn break_machine(&self, member: &str) {
+        self.shared.lock().held.insert(member.to_owned());
+        let pod = self.api.objects()[&format!("/api/v1/namespaces/{NAMESPACE}/pods/{member}")].uid();
+        self.kubelet.crash(&pod);
     }
 
     /// Creates or edits the objects of the document, and waits until the operator rests. An error is the API server's refusal.
@@ -189,7 +202,7 @@ impl Drop for KilledOnDrop {
 }
 
 /// As the binary's manager runs a shard.
-async fn operator(client: kube::Client, world: Arc<Shared>, takes_snapshots: bool) {
+async fn operator(client: kube::Client, world: Arc<Shared>, named: Arc<AtomicU64>, takes_snapshots: bool) {
     let (namespaces, calls) = ([NAMESPACE.to_owned()], CallLimiter::new(50, || {}));
     let stores = Stores::start(client.clone(), &namespaces);
     stores.ready().await;
@@ -225,7 +238,7 @@ async fn operator(client: kube::Client, world: Arc<Shared>, takes_snapshots: boo
         starts: StartRateLimit::new(NonZeroU32::MIN),
         lost_node_after: None,
         names: Arc::new(move |cluster| {
-            let number = world.lock().next();
+            let number = named.fetch_add(1, Ordering::Relaxed) + 1;
             format!(
                 "{cluster}-{}",
                 suffix([4, 3, 2, 1, 0].map(|place| (number / 27_u64.pow(place) % 27) as u8))

@@ -1,40 +1,51 @@
-//! Kubernetes' own reactions to changes: the garbage collector, and the volume and disruption controllers.
+//! Kubernetes' own reactions to changes: the garbage collector and the volume controllers. `tests/fields` uses them too.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use etcd_operator_api::names;
 use etcd_operator_core::ids::Uid;
 use http::Method;
 use serde_json::{Value, json};
 
 use super::{
     api_server::{ApiServer, Change},
-    etcd::Instance,
+    hooks::Hooks,
     kubelet::Kubelet,
-    objects::{Fields as _, Kind, items, text},
+    objects::{Fields as _, Kind, claim_of, items, text},
     shared::Shared,
 };
 
-pub(super) struct Controllers {
+pub(crate) struct Controllers {
     api: ApiServer,
     world: Arc<Shared>,
+    hooks: Arc<dyn Hooks>,
     kubelet: Kubelet,
     /// The objects that were deleted.
     gone: BTreeSet<Uid>,
 }
 
 impl Controllers {
-    pub(super) async fn run(api: ApiServer, world: Arc<Shared>, kubelet: Kubelet) {
-        let mut controllers = Self { api, world, kubelet, gone: BTreeSet::new() };
+    /// Starts the controllers and the kubelet.
+    pub(crate) fn start(api: ApiServer, world: Arc<Shared>, hooks: Arc<dyn Hooks>) -> Kubelet {
+        let kubelet = Kubelet::new(api.clone(), world.clone(), hooks.clone());
+        tokio::spawn(Self { api, world, hooks, kubelet: kubelet.clone(), gone: BTreeSet::new() }.run());
+        kubelet
+    }
+
+    async fn run(mut self) {
         let mut handled = 0;
         loop {
-            controllers.world.news.notified().await;
-            let changes = controllers.api.storage().changes[handled..].to_vec();
-            handled += changes.len();
-            changes.iter().for_each(|change| controllers.react(change));
-            if std::mem::take(&mut controllers.world.lock().has_etcd_changed) {
-                controllers.kubelet.probe_all();
+            self.world.news.notified().await;
+            let lag = self.world.lock().knobs.controller_lag;
+            if !lag.is_zero() {
+                tokio::time::sleep(lag).await;
             }
+            let changes = self.api.storage().changes[handled..].to_vec();
+            handled += changes.len();
+            changes.iter().for_each(|change| self.react(change));
+            if std::mem::take(&mut self.world.lock().has_etcd_changed) {
+                self.kubelet.probe_all();
+            }
+            self.kubelet.wake_waiting_pods();
         }
     }
 
@@ -45,7 +56,10 @@ impl Controllers {
             let all = self.api.storage().objects.clone();
             all.iter().for_each(|(path, dependent)| self.collect(path, dependent));
             if kind == "Pod" {
-                self.release_volume(object.namespace(), object.name());
+                self.kubelet.forget(&object.uid());
+                if let Some(claim) = claim_of(object) {
+                    self.release_volume(object.namespace(), claim);
+                }
             }
             return;
         }
@@ -54,29 +68,14 @@ impl Controllers {
             return;
         }
         self.collect(path, object);
-        let (meta, spec, status) = (&object["metadata"], &object["spec"], &object["status"]);
+        self.hooks.after_write(path, object);
         match kind {
             "Pod" => self.kubelet.sync(path, object),
-            "EtcdMember" => self.follow_adoption(object),
             "PersistentVolumeClaim" if object.is_deleting() => {
-                self.check_volume_may_go(object);
-                self.release_volume(object.namespace(), names::member_of_pvc(object.name()).unwrap());
+                self.release_volume(object.namespace(), object.name());
             }
-            "PersistentVolumeClaim" if status.is_null() && spec["storageClassName"] != "missing" => {
-                let bound = json!({"phase": "Bound", "capacity": spec["resources"]["requests"]});
-                self.patch(path, json!({"status": bound}));
-            }
-            // It allows an eviction until a test says otherwise.
-            "PodDisruptionBudget" if status["observedGeneration"] != meta["generation"] => {
-                let observed = json!({"observedGeneration": meta["generation"], "disruptionsAllowed": 1,
-                    "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0});
-                self.patch(path, json!({"status": observed}));
-            }
+            "PersistentVolumeClaim" => self.provision_volume(path, object),
             _ => {}
-        }
-        let is_rewritten = self.world.lock().faults.rewritten.contains(object.name());
-        if is_rewritten && kind != "EtcdMember" && object.label("team") != Some("red") {
-            self.patch(path, json!({"metadata": {"labels": {"team": "red"}}}));
         }
     }
 
@@ -93,51 +92,24 @@ impl Controllers {
         }
     }
 
-    /// An etcd belongs to the EtcdCluster that owns its members.
-    fn follow_adoption(&self, member: &Value) {
-        let Some(owner) = member.owner() else { return };
-        for instance in &mut self.world.lock().etcd.instances {
-            if instance.members.iter().any(|listed| listed.name == member.name()) {
-                instance.of = owner.clone();
-            }
+    /// Binds or expands the PVC. The class `missing` has no provisioner.
+    fn provision_volume(&self, path: &str, pvc: &Value) {
+        let (requested, status) = (&pvc["spec"]["resources"]["requests"], &pvc["status"]);
+        let is_done = status["phase"] == "Bound" && status["capacity"] == *requested;
+        if !is_done && pvc["spec"]["storageClassName"] != "missing" {
+            self.patch(path, json!({"status": {"phase": "Bound", "capacity": requested}}));
         }
     }
 
     /// Lets a deleted PVC go once no Pod uses it. Its data is then lost for good.
-    fn release_volume(&self, namespace: &str, member: &str) {
-        let path = Kind::Pvc.path(namespace, &names::pvc(member));
+    fn release_volume(&self, namespace: &str, claim: &str) {
+        let path = Kind::Pvc.path(namespace, claim);
         let Some(pvc) = self.api.get(&path).filter(|pvc| pvc.is_deleting()) else { return };
-        if self.api.get(&Kind::Pod.path(namespace, member)).is_none() {
-            self.check_volume_may_go(&pvc);
-            self.world.lock().etcd.volumes.remove(&pvc.uid());
+        let uses_it = |object: &Arc<Value>| claim_of(object) == Some(claim) && object.namespace() == namespace;
+        let is_used = self.api.storage().objects.values().any(uses_it);
+        if !is_used {
+            self.hooks.before_release(&pvc);
             self.patch(&path, json!({"metadata": {"finalizers": []}}));
         }
     }
-
-    /// The volume of a member that etcd lists may go only with its cluster, or when a restored etcd has all its voters.
-    fn check_volume_may_go(&self, pvc: &Value) {
-        let (now, state) = (self.world.now(), &mut *self.world.lock());
-        let Some((instance, id)) = state.etcd.volumes.get(&pvc.uid()).copied() else { return };
-        let instance = &state.etcd.instances[instance];
-        let path = Kind::Cluster.path(pvc.namespace(), &state.cluster_names[&instance.of]);
-        let Some(cluster) = self.api.get(&path).filter(|cluster| cluster.uid() == instance.of) else {
-            return;
-        };
-        let recorded = state.etcd.instances.iter().filter(|it| is_recorded(&cluster, it));
-        let voters = recorded.flat_map(|it| &it.members).filter(|member| !member.is_learner).count();
-        let is_given_up =
-            is_set_aside(&cluster, instance) && Some(voters as u64) >= cluster["spec"]["replicas"].as_u64();
-        if !is_given_up && instance.members.iter().any(|member| member.id == id) {
-            state.violated(now, format!("PVC {} is deleted while etcd lists its member", pvc.name()));
-        }
-    }
-}
-
-fn is_recorded(cluster: &Value, etcd: &Instance) -> bool {
-    cluster["status"]["clusterID"] == etcd.cluster_id.to_string()
-}
-
-/// Whether this etcd is not the one that its EtcdCluster records, because of a restore.
-pub(super) fn is_set_aside(cluster: &Value, etcd: &Instance) -> bool {
-    !cluster["status"]["restoreInPlace"].is_null() && !is_recorded(cluster, etcd)
 }

@@ -1,27 +1,26 @@
-//! The fake scheduler and kubelet: they run the fake etcd in the Pods of members, and write the status of those Pods.
+//! The fake scheduler and kubelet: they run the fake etcd in the Pods of members, and write the status of Pods. `tests/fields`
+//! uses them too.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use etcd_operator_api::{EtcdMember, bytes, labels, names};
 use etcd_operator_core::{
-    ids::{ClusterId, PeerUrl, Uid},
+    ids::{ClusterId, Uid},
     observed::CLIENT_PORT,
-    view::JoinInstruction,
 };
-use etcd_operator_kubernetes::resources::{peer_url, read_instruction, seed_cluster_id};
+use etcd_operator_kubernetes::resources::seed_cluster_id;
 use http::Method;
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::{sync::Notify, time::sleep};
 
 use super::{
     api_server::ApiServer,
-    objects::{Fields as _, Kind, text},
+    hooks::{Hooks, NO_NODE, Next, Obstacle, PodObjects},
+    objects::{Fields as _, Kind, claim_of, items, text},
     shared::Shared,
 };
 
@@ -31,25 +30,25 @@ const SCHEDULE: Duration = Duration::from_millis(50);
 const BOOT: Duration = Duration::from_millis(400);
 /// Until a container that ended is started again.
 const CRASH_BACK_OFF: Duration = Duration::from_secs(2);
-/// Until a container that must wait is looked at again.
-const RETRY: Duration = Duration::from_millis(200);
-
-/// The memory limit with which etcd is killed at each start.
-pub(crate) const TOO_LITTLE_MEMORY: &str = "200Mi";
 
 /// What the kubelet knows of a Pod.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct PodState {
     path: String,
-    is_unschedulable: bool,
+    obstacle: Option<Obstacle>,
+    has_node: bool,
     ip: Option<Ipv4Addr>,
     is_running: bool,
     is_ready: bool,
-    has_succeeded: bool,
     is_terminating: bool,
+    pub(crate) has_succeeded: bool,
+    /// Whether the runtime fails to create the container.
+    pub(crate) cannot_start: bool,
     pub(crate) restarts: u32,
     /// The last termination of a container that keeps failing.
     pub(crate) failure: Option<Value>,
+    /// The whole status, if a hook runs the container.
+    pub(crate) own_status: Option<Value>,
 }
 
 /// The termination of an etcd that has logged this fatal error.
@@ -59,13 +58,17 @@ pub(crate) fn fatal(message: &str) -> Option<Value> {
 
 impl PodState {
     fn status(&self, container: &Value) -> Value {
-        if self.is_unschedulable {
+        if let Some(status) = &self.own_status {
+            return status.clone();
+        }
+        if let Some(Obstacle::NoNode(message)) = self.obstacle {
             return json!({"phase": "Pending", "conditions": [{"type": "PodScheduled", "status": "False",
-                "reason": "Unschedulable", "message": "0/3 nodes are available"}]});
+                "reason": "Unschedulable", "message": message}]});
         }
         let state = match &self.failure {
             _ if self.has_succeeded => json!({"terminated": {"exitCode": 0}}),
             _ if self.is_running => json!({"running": {}}),
+            _ if self.cannot_start => json!({"waiting": {"reason": "CreateContainerError"}}),
             Some(_) => json!({"waiting": {"reason": "CrashLoopBackOff"}}),
             None => json!({"waiting": {"reason": "ContainerCreating"}}),
         };
@@ -79,51 +82,63 @@ impl PodState {
 
 /// Clones share everything.
 #[derive(Clone)]
-pub(super) struct Kubelet {
+pub(crate) struct Kubelet {
     api: ApiServer,
     world: Arc<Shared>,
+    hooks: Arc<dyn Hooks>,
     pods: Arc<Mutex<BTreeMap<Uid, PodState>>>,
-}
-
-struct MemberObjects {
-    pod: Arc<Value>,
-    member: Arc<Value>,
-    pvc: Option<Arc<Value>>,
+    /// Wakes the Pods that wait.
+    news: Arc<Notify>,
 }
 
 impl Kubelet {
-    pub(super) fn new(api: ApiServer, world: Arc<Shared>) -> Self {
-        Self { api, world, pods: Arc::default() }
+    pub(super) fn new(api: ApiServer, world: Arc<Shared>, hooks: Arc<dyn Hooks>) -> Self {
+        Self { api, world, hooks, pods: Arc::default(), news: Arc::default() }
     }
 
-    /// Starts a new Pod, or terminates a deleted one.
+    /// Starts a new Pod, or terminates a deleted one. A Pod without a container keeps the status that its test has given it.
     pub(super) fn sync(&self, path: &str, pod: &Value) {
         let mut pods = self.pods.lock().unwrap();
         let state = pods.entry(pod.uid()).or_insert_with(|| {
-            if pod["metadata"]["ownerReferences"][0]["kind"] == "EtcdMember" {
+            if !pod["spec"]["containers"][0].is_null() {
                 tokio::spawn(self.clone().schedule(pod.uid()));
             }
             PodState { path: path.to_owned(), ..PodState::default() }
         });
         if pod.is_deleting() && !std::mem::replace(&mut state.is_terminating, true) {
-            let (kubelet, uid, delay) = (self.clone(), pod.uid(), self.world.lock().knobs.terminate);
-            tokio::spawn(async move {
-                sleep(delay).await;
-                kubelet.remove(&uid);
-            });
+            let delay = self.world.lock().knobs.terminate;
+            tokio::spawn(self.clone().terminate(pod.uid(), delay));
         }
+    }
+
+    async fn terminate(self, uid: Uid, delay: Duration) {
+        sleep(delay).await;
+        if self.hooks.keeps_deleted_pods() {
+            self.stop_process(&uid);
+            self.edit(&uid, |pod| (pod.is_running, pod.is_ready, pod.own_status) = (false, false, None));
+        }
+        while self.hooks.keeps_deleted_pods() {
+            self.await_retry().await;
+        }
+        self.remove(&uid);
     }
 
     /// Ends the Pod's process, and deletes the Pod.
     pub(super) fn remove(&self, uid: &Uid) {
-        let Some(state) = self.pods.lock().unwrap().remove(uid) else { return };
+        let Some(path) = self.forget(uid).filter(|path| self.pod_at(path, uid).is_some()) else { return };
+        self.api.write(Method::PATCH, &path, json!({"metadata": {"finalizers": []}})).unwrap();
+        let _ = self.api.write(Method::DELETE, &path, json!({}));
+    }
+
+    /// Ends the Pod's process for good. Returns the Pod's path, or None if the Pod is forgotten already.
+    pub(super) fn forget(&self, uid: &Uid) -> Option<String> {
+        let state = self.pods.lock().unwrap().remove(uid)?;
         self.stop_process(uid);
-        self.api.write(Method::PATCH, &state.path, json!({"metadata": {"finalizers": []}})).unwrap();
-        let _ = self.api.write(Method::DELETE, &state.path, json!({}));
+        Some(state.path)
     }
 
     /// Ends the Pod's process. It is started again unless its member is held.
-    pub(super) fn crash(&self, uid: &Uid) {
+    pub(crate) fn crash(&self, uid: &Uid) {
         self.stop_process(uid);
         self.probe_all();
         tokio::spawn(self.clone().start(uid.clone()));
@@ -152,43 +167,65 @@ impl Kubelet {
         }
     }
 
-    /// Writes the Pod's status if this changes it.
-    pub(super) fn edit(&self, uid: &Uid, change: impl FnOnce(&mut PodState)) {
+    /// Writes the Pod's status if this changes it. None if the Pod is gone.
+    pub(super) fn edit<T>(&self, uid: &Uid, change: impl FnOnce(&mut PodState) -> T) -> Option<T> {
         let mut pods = self.pods.lock().unwrap();
-        let Some(state) = pods.get_mut(uid) else { return };
+        let state = pods.get_mut(uid)?;
         let before = state.clone();
-        change(state);
+        let result = change(state);
         if *state != before {
-            let mut pod = Value::clone(&self.api.get(&state.path).unwrap());
+            let mut pod = Arc::unwrap_or_clone(self.pod_at(&state.path, uid)?);
             pod["status"] = state.status(&pod["spec"]["containers"][0]);
-            if state.ip.is_some() {
+            if state.has_node {
                 pod["spec"]["nodeName"] = json!("node");
             }
             self.api.write(Method::PUT, &state.path, pod).unwrap();
         }
+        Some(result)
     }
 
-    /// None if the Pod or the EtcdMember is gone, or the Pod is being deleted.
-    fn objects(&self, uid: &Uid) -> Option<MemberObjects> {
-        let pod = self.api.get(&self.pods.lock().unwrap().get(uid)?.path).filter(|pod| !pod.is_deleting())?;
-        let member = self.api.get(&Kind::Member.path(pod.namespace(), pod.name()))?;
-        let pvc = self.api.get(&Kind::Pvc.path(pod.namespace(), &names::pvc(pod.name())));
-        Some(MemberObjects { pod, member, pvc })
+    /// None if the Pod was deleted by force.
+    fn pod_at(&self, path: &str, uid: &Uid) -> Option<Arc<Value>> {
+        self.api.get(path).filter(|pod| pod.uid() == *uid)
+    }
+
+    /// None if the Pod or its EtcdMember is gone, or the Pod is being deleted.
+    fn objects(&self, uid: &Uid) -> Option<PodObjects> {
+        let pod = self.pod_at(&self.pods.lock().unwrap().get(uid)?.path, uid)?;
+        let member = self.api.get(&Kind::Member.path(pod.namespace(), pod.name()));
+        let pvc = claim_of(&pod).and_then(|claim| self.api.get(&Kind::Pvc.path(pod.namespace(), claim)));
+        let lacks_member = member.is_none() && pod["metadata"]["ownerReferences"][0]["kind"] == "EtcdMember";
+        (!pod.is_deleting() && !lacks_member).then_some(PodObjects { pod, member, pvc })
+    }
+
+    pub(super) fn wake_waiting_pods(&self) {
+        self.news.notify_waiters();
+    }
+
+    async fn await_retry(&self) {
+        let interval = self.world.lock().knobs.pod_retry;
+        match interval {
+            Some(interval) => sleep(interval).await,
+            None => self.news.notified().await,
+        }
     }
 
     async fn schedule(self, uid: Uid) {
-        for attempt in 0.. {
-            sleep(if attempt == 0 { SCHEDULE } else { RETRY }).await;
-            let Some(MemberObjects { member, pvc, .. }) = self.objects(&uid) else { return };
-            let is_unbound = pvc.is_some_and(|pvc| pvc["status"]["phase"] != "Bound");
-            let is_full = member.owner().is_some_and(|cluster| self.world.lock().roomless.contains(&cluster));
-            if !is_unbound && !is_full {
-                break;
-            }
-            self.edit(&uid, |pod| pod.is_unschedulable = true);
-        }
-        let ip = Ipv4Addr::from_bits(0x0a00_0000 + self.world.lock().next() as u32);
-        self.edit(&uid, |pod| (pod.is_unschedulable, pod.ip) = (false, Some(ip)));
+        sleep(SCHEDULE).await;
+        let is_member = loop {
+            let Some(objects) = self.objects(&uid) else { return };
+            let is_unbound = objects.pvc.as_ref().is_some_and(|pvc| pvc["status"]["phase"] != "Bound");
+            let obstacle = self.hooks.find_obstacle(&objects).or(is_unbound.then_some(NO_NODE));
+            let Some(obstacle) = obstacle else { break objects.member.is_some() };
+            self.edit(&uid, |pod| {
+                pod.obstacle = Some(obstacle);
+                pod.has_node |= obstacle == Obstacle::NoSandbox;
+            });
+            self.await_retry().await;
+        };
+        // A helper Pod gets no IP, because the operator would connect to it.
+        let ip = is_member.then(|| Ipv4Addr::from_bits(0x0a00_0000 + self.world.lock().next() as u32));
+        self.edit(&uid, |pod| (pod.obstacle, pod.has_node, pod.ip) = (None, true, ip));
         self.start(uid).await;
     }
 
@@ -196,86 +233,48 @@ impl Kubelet {
     async fn start(self, uid: Uid) {
         loop {
             sleep(BOOT).await;
-            let Some(delay) = self.try_start(&uid) else { return };
-            sleep(delay).await;
+            match self.try_start(&uid) {
+                Some(Next::Retry) => self.await_retry().await,
+                Some(Next::Restart) => sleep(CRASH_BACK_OFF).await,
+                Some(Next::Nothing) | None => return,
+            }
         }
     }
 
-    /// Returns the delay before the next attempt. None if no other attempt is needed.
-    fn try_start(&self, uid: &Uid) -> Option<Duration> {
-        let MemberObjects { pod, member, pvc } = self.objects(uid)?;
-        let ip = self.pods.lock().unwrap()[uid].ip?;
-        let Some(pvc) = pvc else { return Some(CRASH_BACK_OFF) };
-        if pod["spec"]["containers"][0]["name"] == names::RESTORE_CONTAINER {
-            return self.restore(uid, &member, &pvc);
+    /// None if there is nothing to start.
+    fn try_start(&self, uid: &Uid) -> Option<Next> {
+        let objects = self.objects(uid)?;
+        let ip = self.pods.lock().unwrap().get(uid).filter(|pod| pod.has_node && pod.obstacle.is_none())?.ip;
+        if let Some(next) = self.edit(uid, |pod| self.hooks.intercept(&objects, pod))? {
+            return Some(next);
         }
-        let waits = text(&pod["metadata"]["annotations"][labels::INITIAL_CLUSTER_STATE]).is_empty();
-        if waits || self.world.lock().held.contains(pod.name()) {
-            return Some(RETRY);
+        let (member, address) = (objects.member.as_ref()?, SocketAddr::from((ip?, CLIENT_PORT)));
+        if objects.awaits_instruction() {
+            return Some(Next::Retry);
         }
-        let limit = bytes(&Quantity(pod.memory_limit().to_owned()));
-        if limit.is_some_and(|limit| limit < self.world.lock().knobs.memory_needed) {
-            let killed = json!({"exitCode": 137, "reason": "OOMKilled"});
-            self.edit(uid, |pod| (pod.failure, pod.restarts) = (Some(killed), pod.restarts + 1));
-            return Some(CRASH_BACK_OFF);
+        self.hooks.before_boot(&objects);
+        let booted = self.boot(&objects, member, address);
+        if booted.is_ok() {
+            self.edit(uid, |pod| self.hooks.after_boot(&objects, address, pod));
         }
-        let booted = self.boot(&pod, &member, &pvc, ip);
         self.world.settle();
         self.probe_all();
         self.edit(uid, |pod| pod.failure = booted.as_ref().err().and_then(|message| fatal(message)));
-        booted.err().map(|_| CRASH_BACK_OFF)
+        Some(if booted.is_ok() { Next::Nothing } else { Next::Restart })
     }
 
-    /// One attempt of the agent to fill the volume with a snapshot.
-    fn restore(&self, uid: &Uid, member: &Value, pvc: &Value) -> Option<Duration> {
-        if self.world.lock().faults.snapshot_is_damaged {
-            self.edit(uid, |pod| pod.failure = Some(json!({"exitCode": 1, "message": "it was cut short"})));
-            return Some(CRASH_BACK_OFF);
-        }
-        let (url, cluster_id) = identity(member);
-        {
-            let etcd = &mut self.world.lock().etcd;
-            if !etcd.volumes.contains_key(&pvc.uid()) {
-                let (instance, id) = etcd.form(&url, &member.owner()?);
-                etcd.instances[instance].cluster_id = cluster_id;
-                etcd.volumes.insert(pvc.uid(), (instance, id));
-            }
-        }
-        self.edit(uid, |pod| (pod.has_succeeded, pod.failure) = (true, None));
-        None
-    }
-
-    /// Starts etcd, and checks that it may start. An error is why etcd exits.
-    fn boot(&self, pod: &Value, member: &Value, pvc: &Value, ip: Ipv4Addr) -> Result<(), String> {
-        let annotations = serde_json::from_value(pod["metadata"]["annotations"].clone()).unwrap();
-        let instruction = read_instruction(Some(&annotations)).unwrap();
-        let (name, (url, cluster_id), cluster) =
-            (pod.name(), identity(member), member.owner().unwrap_or_else(|| "orphan".into()));
-        let (now, state) = (self.world.now(), &mut *self.world.lock());
-        if member["status"]["pvcUID"] != pvc["metadata"]["uid"] {
-            state.violated(now, format!("{name} starts on another volume than the recorded"));
-        }
-        if matches!(instruction, JoinInstruction::New { .. })
-            && state.etcd.instances.iter().any(|instance| instance.of == cluster)
-            && !state.etcd.volumes.contains_key(&pvc.uid())
-        {
-            state.violated(now, format!("{name} forms a second cluster"));
-        }
-        let (process, formed) = ((pod.uid(), name.into(), pvc.uid()), state.etcd.instances.len());
-        state.etcd.boot((ip, CLIENT_PORT).into(), process, &url, &cluster, &instruction, now)?;
-        if let Some(new) = state.etcd.instances.get_mut(formed) {
-            new.cluster_id = cluster_id;
-        }
-        let running = state.etcd.processes.values().map(|process| process.instance);
-        if BTreeSet::from_iter(running.filter(|n| state.etcd.instances[*n].of == cluster)).len() > 1 {
-            state.violated(now, format!("{name} runs beside another etcd of its cluster"));
+    /// Starts etcd. An error is why etcd exits.
+    fn boot(&self, objects: &PodObjects, member: &Value, address: SocketAddr) -> Result<(), String> {
+        let mut args = items(&objects.container()["args"]).iter().map(text);
+        let url = args.find_map(|arg| arg.strip_prefix("--initial-advertise-peer-urls=")).unwrap();
+        let process = (objects.pod.uid(), objects.pod.name().into(), objects.volume());
+        let (cluster, now) = (self.hooks.cluster_of(member), self.world.now());
+        let etcd = &mut self.world.lock().etcd;
+        let formed = etcd.instances.len();
+        etcd.boot(address, process, &url.into(), &cluster, &objects.instruction(), now)?;
+        if let Some(new) = etcd.instances.get_mut(formed) {
+            new.cluster_id = ClusterId(seed_cluster_id(&serde_json::from_value(member.clone()).unwrap()));
         }
         Ok(())
     }
-}
-
-/// The member's peer URL, and the ID of the cluster that the member would form alone.
-fn identity(member: &Value) -> (PeerUrl, ClusterId) {
-    let member: EtcdMember = serde_json::from_value(member.clone()).unwrap();
-    (peer_url(&member).into(), ClusterId(seed_cluster_id(&member)))
 }

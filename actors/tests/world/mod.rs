@@ -10,9 +10,11 @@ mod etcd_ports;
 #[allow(dead_code, reason = "shared with the tests of the Kubernetes crate")]
 mod fake_api;
 mod faults;
+mod hooks;
 mod journal;
 mod kubelet;
 mod objects;
+mod platform;
 mod shared;
 mod users;
 
@@ -43,16 +45,18 @@ use tokio::task::JoinHandle;
 use self::{
     adapter::Adapter,
     api_server::{ApiServer, plural_of},
-    controllers::{Controllers, is_set_aside},
+    controllers::Controllers,
     etcd_ports::FakeEtcd,
     kubelet::{Kubelet, PodState},
+    platform::{Platform, is_set_aside},
     shared::{Shared, State},
 };
 pub(crate) use self::{
     faults::{Fault, Rule},
     journal::{Done, MembershipCall, Outcome},
-    kubelet::{TOO_LITTLE_MEMORY, fatal},
+    kubelet::fatal,
     objects::{Fields, Kind, Status, items, text},
+    platform::TOO_LITTLE_MEMORY,
 };
 
 const NAMESPACE: &str = "ns";
@@ -102,8 +106,8 @@ impl World {
         let shared = Shared::new(seed, Clock::seeded(secs(1_700_000_000), seed));
         let api = ApiServer::new(shared.clone(), Box::new(|_, _, _| Ok(())));
         api.storage().watch_delays.extend(Kind::OF_CLUSTER.map(|kind| (kind.plural(), millis(5))));
-        let kubelet = Kubelet::new(api.clone(), shared.clone());
-        tokio::spawn(Controllers::run(api.clone(), shared.clone(), kubelet.clone()));
+        let platform = Arc::new(Platform { api: api.clone(), world: shared.clone() });
+        let kubelet = Controllers::start(api.clone(), shared.clone(), platform);
         let (owned, registry) = (Arc::new(|_: &ClusterKey| true), Registry::default());
         let lost_node_after = None;
         World {

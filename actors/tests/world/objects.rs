@@ -64,6 +64,11 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// The name of the PVC that a Pod mounts.
+pub(crate) fn claim_of(pod: &Value) -> Option<&str> {
+    items(&pod["spec"]["volumes"]).iter().find_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
+}
+
 /// Fields of an object as the API server stores it.
 pub(crate) trait Fields {
     fn name(&self) -> &str;

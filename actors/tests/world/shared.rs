@@ -25,6 +25,10 @@ pub(crate) struct Knobs {
     pub(crate) membership: Duration,
     /// From the deletion of a Pod to its end.
     pub(crate) terminate: Duration,
+    /// From a write to the reaction of Kubernetes' controllers and the kubelet.
+    pub(crate) controller_lag: Duration,
+    /// How often the kubelet looks at a Pod that must wait. None if only news make it look.
+    pub(crate) pod_retry: Option<Duration>,
     /// In bytes. With a lower memory limit, etcd is killed at each start.
     pub(crate) memory_needed: i128,
 }
@@ -32,7 +36,14 @@ pub(crate) struct Knobs {
 impl Default for Knobs {
     fn default() -> Self {
         let ms = Duration::from_millis;
-        Knobs { etcd_read: ms(4), membership: ms(30), terminate: ms(220), memory_needed: 256 << 20 }
+        Knobs {
+            etcd_read: ms(4),
+            membership: ms(30),
+            terminate: ms(220),
+            controller_lag: Duration::ZERO,
+            pod_retry: Some(ms(200)),
+            memory_needed: 256 << 20,
+        }
     }
 }
 

@@ -367,8 +367,7 @@ impl Run<'_> {
             let mut names =
                 Vec::from_iter(members.iter().map(|(_, it)| text(&it["metadata"]["name"]).to_owned()));
             self.survivor = names.remove(self.episode.seed as usize % 3);
-            self.world.shared.lock().held.extend(names);
-            self.world.shared.news.notify_one();
+            names.iter().for_each(|name| self.world.break_machine(name));
         }
         self.pass(MINUTE).await;
     }
