@@ -16,45 +16,11 @@ use crate::{
     maintenance::NO_LIMIT,
     ports::Growth,
     rpc::{Channel, Rpc},
+    watch::{NO_DELETES, PATH, WatchRequest, WatchResponse},
 };
 
-/// `WatchCreateRequest.FilterType.NODELETE`. One deletion can be a million events.
-const NO_DELETES: i32 = 1;
 /// Bytes before each gRPC message: a flag and the length.
 const PREFIX: usize = 5;
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct WatchRequest {
-    #[prost(message, optional, tag = "1")]
-    create: Option<WatchCreateRequest>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct WatchCreateRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    range_end: Vec<u8>,
-    #[prost(int32, repeated, tag = "5")]
-    filters: Vec<i32>,
-}
-
-/// The first response of a watch.
-#[derive(Clone, PartialEq, prost::Message)]
-struct Created {
-    #[prost(message, optional, tag = "1")]
-    header: Option<Header>,
-    #[prost(bool, tag = "4")]
-    canceled: bool,
-    #[prost(string, tag = "6")]
-    cancel_reason: String,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct Header {
-    #[prost(uint64, tag = "3")]
-    revision: u64,
-}
 
 /// Sends samples until one fails.
 pub(crate) async fn run(etcd: &Etcd, target: &Endpoint, channel: Channel, growth: Growth<'_>) -> EtcdFailure {
@@ -101,12 +67,12 @@ async fn written(etcd: &Etcd, call: Call<'_>, revision: u64) {
 ///
 /// It does without tonic's decoder, whose buffer would stay allocated for each idle cluster.
 async fn watch(rpc: Rpc, revision: u64) -> Result<Option<Body>, etcd_client::Error> {
-    let create = WatchCreateRequest { key: vec![0], range_end: vec![0], filters: vec![NO_DELETES] };
-    let message = WatchRequest { create: Some(create) }.encode_to_vec();
+    // One deletion can be a million events.
+    let message = WatchRequest::for_all_keys(0, vec![NO_DELETES]).encode_to_vec();
     let mut framed = vec![0];
     framed.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
     framed.extend(message);
-    let request = http::Request::post("/etcdserverpb.Watch/Watch")
+    let request = http::Request::post(PATH)
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Body::new(Full::new(Bytes::from(framed))))
@@ -118,13 +84,15 @@ async fn watch(rpc: Rpc, revision: u64) -> Result<Option<Body>, etcd_client::Err
     let mut body = response.into_body();
     let first = body.frame().await.transpose()?.and_then(|frame| frame.into_data().ok());
     let first = first.ok_or_else(|| Status::unavailable("etcd ended the watch"))?;
-    match first.get(PREFIX..).and_then(|message| Created::decode(message).ok()) {
+    match first.get(PREFIX..).and_then(|message| WatchResponse::decode(message).ok()) {
         Some(created) if created.canceled => {
             // The reason is the text of a gRPC error.
             let why = created.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
             Err(Status::unauthenticated(why).into())
         }
-        Some(created) if created.header.as_ref().is_some_and(|it| it.revision == revision) => Ok(Some(body)),
+        Some(created) if created.header.is_some_and(|it| it.revision.unsigned_abs() == revision) => {
+            Ok(Some(body))
+        }
         _ => Ok(None),
     }
 }

@@ -1,8 +1,5 @@
 //! What a continuous backup reads from a cluster: all changes of keys, and what a watch does not show.
-//!
-//! The messages are written by hand, so that a key-value pair stays the bytes that etcd has stored.
 
-use bytes::Bytes;
 use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
 use futures::{StreamExt as _, stream};
 use tonic::{Streaming, metadata::MetadataValue};
@@ -10,67 +7,10 @@ use tonic::{Streaming, metadata::MetadataValue};
 use crate::{
     classify,
     keys::Keys,
-    rpc::{Header, Rpc},
+    rpc::Rpc,
     snapshot::{ClusterAccess, Connection, STREAM_TIMEOUT},
+    watch::{self, Event, WatchRequest, WatchResponse},
 };
-
-/// `mvccpb.Event`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Event {
-    /// Whether the key was deleted. In etcd this is an enum with two values.
-    #[prost(bool, tag = "1")]
-    pub deleted: bool,
-    /// An encoded [`KeyValue`].
-    #[prost(bytes = "bytes", tag = "2")]
-    pub pair: Bytes,
-}
-
-/// `mvccpb.KeyValue`, without the creation revision and the value.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct KeyValue {
-    /// The key.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub key: Bytes,
-    /// The revision of this change.
-    #[prost(int64, tag = "3")]
-    pub mod_revision: i64,
-    /// 1 if this change has created the key.
-    #[prost(int64, tag = "4")]
-    pub version: i64,
-    /// 0 without a lease.
-    #[prost(int64, tag = "6")]
-    pub lease: i64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct WatchRequest {
-    #[prost(message, optional, tag = "1")]
-    create: Option<WatchCreateRequest>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct WatchCreateRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    range_end: Vec<u8>,
-    #[prost(int64, tag = "3")]
-    start_revision: i64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct WatchResponse {
-    #[prost(message, optional, tag = "1")]
-    header: Option<Header>,
-    #[prost(bool, tag = "4")]
-    canceled: bool,
-    #[prost(int64, tag = "5")]
-    compact_revision: i64,
-    #[prost(string, tag = "6")]
-    cancel_reason: String,
-    #[prost(message, repeated, tag = "11")]
-    events: Vec<Event>,
-}
 
 /// A message of a watch.
 pub enum Changes {
@@ -192,14 +132,13 @@ impl History {
     /// # Errors
     /// If the member does not answer, or has no leader.
     pub async fn watch(&self, revision: i64, largest: usize) -> Result<Watch, EtcdFailure> {
-        let create = WatchCreateRequest { key: vec![0], range_end: vec![0], start_revision: revision };
-        let requests = stream::iter([WatchRequest { create: Some(create) }]).chain(stream::pending());
+        let requests = stream::iter([WatchRequest::for_all_keys(revision, Vec::new())]).chain(stream::pending());
         let mut request = tonic::Request::new(requests);
         // A member that is cut off would otherwise stay silent.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let started = async |rpc: Rpc| {
             let mut grpc = rpc.grpc().await?.max_decoding_message_size(largest);
-            let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+            let path = http::uri::PathAndQuery::from_static(watch::PATH);
             Ok::<_, etcd_client::Error>(
                 grpc.streaming(request, path, tonic_prost::ProstCodec::default()).await?,
             )

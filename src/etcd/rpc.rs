@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use etcd_client::{GetOptions, MemberAddOptions, ResponseHeader, SnapshotStreaming};
+use etcd_client::{
+    GetOptions, MemberAddOptions, ResponseHeader, SnapshotStreaming,
+    proto::{PbLeaseLeasesResponse, PbMemberListResponse},
+};
 use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus},
     ids::{ClusterId, MemberId, PeerUrl},
@@ -57,36 +60,6 @@ pub(crate) struct Rpc {
 struct MemberListRequest {
     #[prost(bool, tag = "1")]
     linearizable: bool,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct MemberListResponse {
-    #[prost(message, optional, tag = "1")]
-    header: Option<Header>,
-    #[prost(message, repeated, tag = "2")]
-    members: Vec<Member>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Header {
-    #[prost(uint64, tag = "1")]
-    pub(crate) cluster_id: u64,
-    #[prost(uint64, tag = "2")]
-    member_id: u64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct Member {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(string, tag = "2")]
-    name: String,
-    #[prost(string, repeated, tag = "3")]
-    peer_urls: Vec<String>,
-    #[prost(string, repeated, tag = "4")]
-    client_urls: Vec<String>,
-    #[prost(bool, tag = "5")]
-    is_learner: bool,
 }
 
 /// AuthStatus, which etcd-client does not have. Its request is empty.
@@ -147,26 +120,16 @@ impl Rpc {
 
     /// The IDs of all leases. etcd-client reads at most 4 MiB of them, which are 350,000.
     pub(crate) async fn leases(self) -> Result<Vec<i64>, etcd_client::Error> {
-        #[derive(prost::Message)]
-        struct LeaseLeasesResponse {
-            #[prost(message, repeated, tag = "2")]
-            leases: Vec<LeaseStatus>,
-        }
-        #[derive(prost::Message)]
-        struct LeaseStatus {
-            #[prost(int64, tag = "1")]
-            id: i64,
-        }
         let mut grpc = self.grpc().await?.max_decoding_message_size(usize::MAX);
         let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Lease/LeaseLeases");
-        let response: LeaseLeasesResponse =
+        let response: PbLeaseLeasesResponse =
             grpc.unary(tonic::Request::new(()), path, tonic_prost::ProstCodec::default()).await?.into_inner();
         Ok(response.leases.into_iter().map(|lease| lease.id).collect())
     }
 
     pub(crate) async fn list(self) -> Result<(Responder, MemberList), etcd_client::Error> {
         let mut grpc = self.grpc().await?.max_decoding_message_size(MAX_LIST_BYTES);
-        let response: MemberListResponse = grpc
+        let response: PbMemberListResponse = grpc
             .unary(
                 tonic::Request::new(MemberListRequest { linearizable: true }),
                 http::uri::PathAndQuery::from_static("/etcdserverpb.Cluster/MemberList"),
@@ -175,21 +138,9 @@ impl Rpc {
             .await
             .map_err(explain_oversized_list)?
             .into_inner();
-        let header = response.header.unwrap_or_default();
-        let responder =
-            Responder { cluster_id: ClusterId(header.cluster_id), member_id: MemberId(header.member_id) };
-        let members = response
-            .members
-            .into_iter()
-            .map(|m| ListedMember {
-                id: MemberId(m.id),
-                name: m.name,
-                peer_urls: m.peer_urls.into_iter().map(PeerUrl).collect(),
-                client_urls: m.client_urls,
-                is_learner: m.is_learner,
-            })
-            .collect();
-        Ok((responder, MemberList { cluster_id: responder.cluster_id, members }))
+        let response = etcd_client::MemberListResponse(response);
+        let responder = responder_of(response.header());
+        Ok((responder, members(responder, response.members())))
     }
 
     pub(crate) async fn status(self) -> Result<MemberStatus, etcd_client::Error> {
