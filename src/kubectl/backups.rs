@@ -38,6 +38,13 @@ pub(crate) struct Stored<'a> {
 }
 
 impl Stored<'_> {
+    pub(crate) fn to_base(self) -> Base {
+        let (id, revision) = (self.artifact.cluster_id.as_ref(), self.artifact.revision);
+        let cluster = revision.and(id).and_then(|id| id.parse().ok());
+        let point = Point { revision: revision.unwrap_or_default(), time: self.time };
+        Base { created: None, origin: None, cluster, recovery: 0, point }
+    }
+
     /// Whether a restore may choose it by its time. The copy before a restore in place has the data that was to be replaced.
     pub(crate) fn is_candidate(&self) -> bool {
         self.is_good() && !self.object.name_any().ends_with("-before-restore")
@@ -99,11 +106,7 @@ impl Backups {
         }
         let mut all: Vec<_> = self.snapshots.iter().filter_map(stored).collect();
         sort_snapshots(&mut all, from_timestamp(Timestamp::now()), |it| {
-            let (id, revision) = (it.artifact.cluster_id.as_ref(), it.artifact.revision);
-            let cluster = revision.and(id).and_then(|id| id.parse().ok());
-            let point = Point { revision: revision.unwrap_or_default(), time: it.time };
-            let created = it.object.metadata.creation_timestamp.as_ref().map_or(it.time, from_api);
-            (Base { created: None, origin: None, cluster, recovery: 0, point }, created)
+            (it.to_base(), it.object.metadata.creation_timestamp.as_ref().map_or(it.time, from_api))
         });
         all
     }

@@ -1,6 +1,12 @@
 //! Tells the plugin what a restore from a folder would use, before anything is created.
 
-use etcd_operator_core::{kinds::windows::Target, time::Time};
+use etcd_operator_core::{
+    kinds::{
+        backup_choice::{Backup, Recording, choose_backup},
+        windows::Target,
+    },
+    time::Time,
+};
 use serde_json::Value;
 
 use super::{Catalog, StoredSnapshot, entry::Entry, protection::Protection};
@@ -38,10 +44,11 @@ impl Catalog {
     /// If a restore to the target would be refused.
     pub async fn choose(&mut self, mut target: Target) -> Result<Choice, Failure> {
         self.choose_cluster(target)?;
-        if let (Target::Time(time), []) = (target, &self.chains.runs[..]) {
-            target = Target::Time(
-                self.usable().map(|found| found.time).rfind(|taken| *taken <= time).unwrap_or(time),
-            );
+        let bases = self.bases();
+        if let (Target::Time(_), []) = (target, &self.chains.runs[..])
+            && let Some(Backup::Snapshot(at)) = choose_backup(&bases, Recording::Off, target)
+        {
+            target = Target::Time(bases[at].point.time);
         }
         let plan = self.plan(target).await?;
         let snapshot = plan.bases.first().copied().ok_or_else(|| self.nothing())?;

@@ -5,6 +5,7 @@ use std::{cmp::Ordering, collections::BTreeSet, time::Duration};
 use etcd_operator_core::{
     ids::ClusterId,
     kinds::{
+        backup_choice::{Backup, Recording, choose_backup},
         shared_folder::{Lifetime, find_source_clusters},
         windows::{Point, Span, Target, latest},
     },
@@ -112,46 +113,31 @@ impl Catalog {
 
     /// Comes after [`Self::choose_cluster`].
     pub(crate) async fn plan(&self, target: Target) -> Result<Plan<'_>, Failure> {
-        let bases = self.bases();
-        let has_it = |run: &&Run| run.span.window(&bases).is_some_and(|window| window.contains(target));
-        match (target, self.chains.runs.iter().rfind(has_it)) {
-            (Target::Latest, _) => self.latest(),
-            (Target::Time(time), Some(run)) => {
-                let point = self.point_at(run, time).await?.map_err(|unknown| {
+        let (runs, usable) = (&self.chains.runs, Vec::from_iter(self.usable()));
+        let spans = Vec::from_iter(runs.iter().map(|run| run.span));
+        match (choose_backup(&self.bases(), Recording::Stored(&spans), target), target) {
+            (_, Target::Latest) => self.latest(),
+            (Some(Backup::Snapshot(at)), _) => Ok(Plan {
+                bases: vec![usable[at]],
+                revision: if let Target::Revision(revision) = target { Some(revision) } else { None },
+                time: Some(usable[at].time),
+                ..Plan::default()
+            }),
+            (Some(Backup::Recorded(at)), Target::Time(time)) => {
+                let point = self.point_at(&runs[at], time).await?.map_err(|unknown| {
                     self.refusal(&format!(
                         "has no times for {}, when the recorder was away. Restore one of these revisions",
                         describe(&unknown)
                     ))
                 })?;
-                let mut plan = self.through(run, point.revision, Some(point.time));
+                let mut plan = self.through(&runs[at], point.revision, Some(point.time));
                 // A later snapshot may have the same revision, but other users.
                 plan.bases.retain(|found| found.time <= time);
                 Ok(plan)
             }
-            (Target::Revision(revision), run) => {
-                // A cluster that was created again uses the same numbers. The newest that has this one counts.
-                let is_newest = |found: &StoredSnapshot| {
-                    run.is_none_or(|run| found.time > run.span.to.time && !run.span.continues(&found.base()))
-                };
-                match (self.usable().rfind(|found| found.revision == Some(revision) && is_newest(found)), run)
-                {
-                    (Some(found), _) => Ok(Plan {
-                        bases: vec![found],
-                        revision: Some(revision),
-                        time: Some(found.time),
-                        ..Plan::default()
-                    }),
-                    (None, Some(run)) => Ok(self.through(run, revision, None)),
-                    (None, None) => Err(self.outside(target, &format!("revision {revision}"), None)),
-                }
-            }
-            (Target::Time(time), None) => {
-                let taken = self
-                    .usable()
-                    .rfind(|found| found.time == time)
-                    .ok_or_else(|| self.outside(target, &show(time), Some(time)))?;
-                Ok(Plan { bases: vec![taken], time: Some(time), ..Plan::default() })
-            }
+            (Some(Backup::Recorded(at)), Target::Revision(revision)) => Ok(self.through(&runs[at], revision, None)),
+            (_, Target::Time(time)) => Err(self.outside(target, &show(time), Some(time))),
+            (_, Target::Revision(revision)) => Err(self.outside(target, &format!("revision {revision}"), None)),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Layer 6: the decisions and the status of the kinds other than EtcdCluster and EtcdMember.
 
+pub mod backup_choice;
 pub mod continuous;
 pub mod defrag;
 pub mod defrag_evictions;

@@ -41,6 +41,24 @@ pub struct Base {
     pub point: Point,
 }
 
+impl Point {
+    /// Whether the target is at this point or after it.
+    pub fn is_reached_by(&self, target: Target) -> bool {
+        match target {
+            Target::Latest => true,
+            Target::Time(time) => self.time <= time,
+            Target::Revision(revision) => self.revision <= revision,
+        }
+    }
+}
+
+impl Base {
+    /// None if the revision was not recorded, for which the point has 0. etcd's revisions begin at 1.
+    pub(crate) fn revision(&self) -> Option<i64> {
+        Some(self.point.revision).filter(|revision| *revision != 0)
+    }
+}
+
 impl Span {
     /// Whether the snapshot is of the same cluster, with no recovery between them.
     pub fn shares_history(&self, base: &Base) -> bool {

@@ -5,12 +5,19 @@ use etcd_operator_api::{
     EtcdSnapshotSchedule, RestorableWindow, RestoreSource, RestoreTarget, SnapshotLocation,
 };
 use etcd_operator_backup::show_time;
-use etcd_operator_core::{kinds::windows::Target, time::Time};
+use etcd_operator_core::{
+    ids::ClusterId,
+    kinds::{
+        backup_choice::{Backup, Recording, choose_backup, find_last_snapshot},
+        windows::{Base, Point, Span, Target},
+    },
+    time::Time,
+};
 use etcd_operator_kubernetes::{
-    convert::time::{from_api, from_timestamp, to_timestamp},
+    convert::time::{from_api, from_timestamp, to_api},
     resources::location_key,
 };
-use k8s_openapi::{api::core::v1::LocalObjectReference, apimachinery::pkg::apis::meta::v1, jiff::Timestamp};
+use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::Timestamp};
 use kube::ResourceExt as _;
 
 use crate::{
@@ -60,6 +67,7 @@ pub(super) fn choose(
     stored.retain(|it| {
         chosen.is_none_or(|chosen| is_same_folder(&chosen.spec.destination, &it.object.spec.destination))
     });
+    let candidates = Vec::from_iter(stored.iter().copied().filter(Stored::is_candidate));
     let recording: Vec<_> = schedules().filter(|it| it.spec.continuous.is_some()).collect();
     let list = see_list(cluster);
     let mut choice = match (&args.snapshot, &recording[..]) {
@@ -73,22 +81,17 @@ pub(super) fn choose(
             )
         }
         (None, []) => {
-            // A number that is no snapshot's revision may be a time.
-            let is_meant = |it: &&Stored<'_>| match target {
-                Target::Revision(revision) => it.artifact.revision == Some(revision),
-                _ => true,
-            };
-            let found = last_before(&stored, target).filter(is_meant).ok_or_else(|| {
+            let Some(Backup::Snapshot(at)) = choose_backup(&to_bases(&candidates), Recording::Off, target) else {
                 let when = match target {
                     Target::Latest => String::new(),
                     Target::Time(_) => format!(" from {:?} or before", args.at),
                     Target::Revision(at) => format!(" at revision {at}. For a Unix time, write @{at}"),
                 };
-                Failure::refused(format!("{cluster} has no complete EtcdSnapshot{when}. {list}"))
-            })?;
-            of_snapshot(found, now)
+                return Err(Failure::refused(format!("{cluster} has no complete EtcdSnapshot{when}. {list}")));
+            };
+            of_snapshot(&candidates[at], now)
         }
-        (None, [schedule]) => of_recording(schedule, &stored, target, cluster, args, now)?,
+        (None, [schedule]) => of_recording(schedule, &candidates, target, cluster, args, now)?,
         (None, _) => {
             let names = Vec::from_iter(recording.iter().map(|it| it.name_any())).join(", ");
             return Err(Failure::refused(format!("choose a continuous backup with --schedule: {names}")));
@@ -113,12 +116,17 @@ pub(super) fn choose(
     Ok(choice)
 }
 
-fn last_before<'a>(stored: &'a [Stored<'a>], target: Target) -> Option<&'a Stored<'a>> {
-    stored.iter().filter(|it| it.is_candidate()).rfind(|it| match target {
-        Target::Latest => true,
-        Target::Time(time) => it.time <= time,
-        Target::Revision(revision) => it.artifact.revision.is_some_and(|own| own <= revision),
-    })
+fn to_bases(snapshots: &[Stored<'_>]) -> Vec<Base> {
+    snapshots.iter().copied().map(Stored::to_base).collect()
+}
+
+fn to_span(window: &RestorableWindow) -> Span {
+    Span {
+        cluster: window.cluster_id.parse().unwrap_or(ClusterId(0)),
+        recovery: 0,
+        from: Point { revision: window.from_revision, time: from_api(&window.from) },
+        to: Point { revision: window.to_revision, time: from_api(&window.to) },
+    }
 }
 
 fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Choice {
@@ -139,7 +147,7 @@ fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Cho
 
 fn of_recording(
     schedule: &EtcdSnapshotSchedule,
-    stored: &[Stored<'_>],
+    candidates: &[Stored<'_>],
     target: Target,
     cluster: &str,
     args: &RestoreArgs,
@@ -147,17 +155,25 @@ fn of_recording(
 ) -> Result<Choice, Failure> {
     let list = see_list(cluster);
     // The status of a suspended schedule may lack the last five minutes, so only the store can tell.
-    let windows = if schedule.spec.suspend { &[] } else { backups::windows(schedule) };
-    let (wanted, moment) = in_windows(windows, target, cluster, now).ok_or_else(|| {
-        let before = last_state_before(windows, stored, target)
-            .map(|(time, flag)| format!(". The last state before it is from {}: {flag}", show_time(time)));
-        Failure::refused(format!(
-            "the continuous backup does not have {:?}. {list}{}",
-            args.at,
-            before.unwrap_or_default()
-        ))
-    })?;
-    if args.stop_first && !is_confirmed(windows, target) {
+    let reported = if schedule.spec.suspend { &[] } else { backups::windows(schedule) };
+    let (bases, windows) = (to_bases(candidates), Vec::from_iter(reported.iter().map(to_span)));
+    let snapshot = find_last_snapshot(&bases, target).map(|at| &candidates[at]);
+    // The API has whole seconds.
+    let rounded = if let Target::Time(time) = target { Target::Time(Time(time.0 / 1_000 * 1_000)) } else { target };
+    let of = match choose_backup(&bases, Recording::Reported(&windows), rounded) {
+        Some(Backup::Recorded(at)) => reported[at].cluster_id.as_str(),
+        // The restore itself refuses a moment that the store lacks.
+        Some(_) => cluster,
+        None => {
+            return Err(Failure::refused(format!(
+                "the continuous backup does not have {:?}. {list}{}",
+                args.at,
+                advise_for_gap(&windows, snapshot, target).unwrap_or_default()
+            )));
+        }
+    };
+    let (wanted, moment) = describe_target(rounded, of, windows.last(), now);
+    if args.stop_first && target != Target::Latest && !windows.iter().any(|window| window.contains(target)) {
         return Err(Failure::refused(format!(
             "the recorder has not confirmed {:?}, and --stop-first stops etcd before the store is asked. {list}",
             args.at
@@ -165,7 +181,7 @@ fn of_recording(
     }
     let folder = schedule.spec.destination.clone();
     // Without a recorder, the last write in the store may be months old.
-    let last = last_before(stored, target).filter(|_| windows.is_empty());
+    let last = snapshot.filter(|_| windows.is_empty());
     if let Some(other) = last.filter(|it| !is_same_folder(&it.object.spec.destination, &folder)) {
         return Err(Failure::refused(format!(
             "schedule {0} records nothing now, and the end of its recording is not known. Another store has a snapshot from {1}, which may be older. Choose with --schedule {0} or --snapshot {2}",
@@ -185,113 +201,60 @@ fn of_recording(
     Ok(Choice {
         source,
         folder,
-        snapshot: last_before(stored, target).map(|it| it.object.name_any()),
+        snapshot: snapshot.map(|it| it.object.name_any()),
         moment: format!(
             "{moment}, from the continuous backup of schedule {}{}{}",
             schedule.name_any(),
-            doubt(windows, target).unwrap_or_default(),
+            warn_of_early_target(windows.first(), rounded).unwrap_or_default(),
             age.unwrap_or_default()
         ),
     })
 }
 
-/// The newest state before a target in a gap: its time, and the flag that restores it.
-fn last_state_before(
-    windows: &[RestorableWindow],
-    stored: &[Stored<'_>],
-    target: Target,
-) -> Option<(Time, String)> {
-    let recorded = windows.iter().enumerate().filter_map(|(n, it)| {
-        let (time, revision) = (from_api(&it.to), it.to_revision);
-        let is_before = match target {
-            Target::Revision(at) => revision < at,
-            Target::Time(at) => time <= at,
-            Target::Latest => true,
-        };
-        // The time is rounded down, and would lose the last second. But a later window may use the revision again.
-        let is_reused = windows[n + 1..].iter().any(|later| later.from_revision <= revision);
-        let at = if is_reused { show_time(time) } else { revision.to_string() };
-        is_before.then(|| (time, Some(revision), format!("--at {at}")))
-    });
-    let saved = last_before(stored, target)
-        .map(|it| (it.time, it.artifact.revision, format!("--snapshot {}", it.object.name_any())));
-    let last = recorded.chain(saved).max_by_key(|(time, revision, _)| (*time, *revision));
-    last.map(|(time, _, flag)| (time, flag))
+/// The target for the API, and for the user. `cluster` is an ID, or `namespace/name`.
+fn describe_target(target: Target, cluster: &str, last: Option<&Span>, now: Time) -> (RestoreTarget, String) {
+    let wanted = RestoreTarget { cluster: Some(cluster.to_owned()), ..RestoreTarget::default() };
+    let show = |time: Time| format!("{} ({})", show_time(time), ago(time, now));
+    match target {
+        Target::Latest => {
+            let known = last.map(|last| format!(": {} or later", show(last.to.time))).unwrap_or_default();
+            (RestoreTarget { latest: true, ..wanted }, format!("the last recorded write{known}"))
+        }
+        Target::Time(time) => (RestoreTarget { time: Some(to_api(time)), ..wanted }, show(time)),
+        Target::Revision(at) => (RestoreTarget { revision: Some(at), ..wanted }, format!("revision {at}")),
+    }
 }
 
-/// The reservation for a target before all known windows. It is not refused, because the store may have older ones.
-fn doubt(windows: &[RestorableWindow], target: Target) -> Option<String> {
-    let known = match (target, windows.first()) {
-        (Target::Latest, _) => return None,
-        // The beginning is rounded down.
-        (Target::Time(time), Some(first)) if time.0 / 1_000 > from_api(&first.from).0 / 1_000 => return None,
-        (Target::Revision(at), Some(first)) if at >= first.from_revision => return None,
-        (_, Some(first)) => format!(
-            "The known windows begin later, at {} with revision {}",
-            show_time(from_api(&first.from)),
-            first.from_revision
-        ),
-        (_, None) => "No window is known".to_owned(),
+/// A further sentence for a target in a gap, with the flag that restores the newest state before it.
+fn advise_for_gap(windows: &[Span], snapshot: Option<&Stored<'_>>, target: Target) -> Option<String> {
+    let before = windows.iter().enumerate().filter(|(_, window)| window.to.is_reached_by(target));
+    let recorded = before.map(|(n, Span { to, .. })| {
+        // The time is rounded down, and would lose the last second. But a later window may use the revision again.
+        let is_reused = windows[n + 1..].iter().any(|later| later.from.revision <= to.revision);
+        (*to, format!("--at {}", if is_reused { show_time(to.time) } else { to.revision.to_string() }))
+    });
+    let saved = snapshot.map(|it| (it.to_base().point, format!("--snapshot {}", it.object.name_any())));
+    let (last, flag) = recorded.chain(saved).max_by_key(|(point, _)| (point.time, point.revision))?;
+    Some(format!(". The last state before it is from {}: {flag}", show_time(last.time)))
+}
+
+/// The reservation for a target before the `first` known window. It is not refused, because the store may have older ones.
+fn warn_of_early_target(first: Option<&Span>, target: Target) -> Option<String> {
+    // The beginning is rounded down.
+    let is_sure = |from: Point| Point { time: Time(from.time.0 + 1_000), ..from }.is_reached_by(target);
+    let known = match first.map(|first| first.from) {
+        _ if target == Target::Latest => return None,
+        Some(from) if is_sure(from) => return None,
+        Some(from) => {
+            format!("The known windows begin later, at {} with revision {}", show_time(from.time), from.revision)
+        }
+        None => "No window is known".to_owned(),
     };
     Some(format!(", ONLY IF the store has it. {known}"))
 }
 
 fn see_list(cluster: &str) -> String {
     format!("See kubectl etcd backup list {cluster}")
-}
-
-fn is_confirmed(windows: &[RestorableWindow], target: Target) -> bool {
-    match target {
-        Target::Latest => true,
-        Target::Time(time) => {
-            windows.iter().any(|it| (from_api(&it.from)..=from_api(&it.to)).contains(&time))
-        }
-        Target::Revision(at) => windows.iter().any(|it| (it.from_revision..=it.to_revision).contains(&at)),
-    }
-}
-
-/// The status lags, so the last window counts as open. The status omits old windows, and lists none while no recorder
-/// runs. The restore itself refuses a moment that the store lacks.
-fn in_windows(
-    windows: &[RestorableWindow],
-    target: Target,
-    cluster: &str,
-    now: Time,
-) -> Option<(RestoreTarget, String)> {
-    let is_last = |window: &RestorableWindow| windows.last() == Some(window);
-    let mut wanted = RestoreTarget { cluster: Some(cluster.to_owned()), ..RestoreTarget::default() };
-    let (window, moment) = match target {
-        Target::Latest => {
-            let end = windows.last().map(|window| from_api(&window.to));
-            let known = end.map(|end| format!(": {} ({}) or later", show_time(end), ago(end, now)));
-            let moment = format!("the last recorded write{}", known.unwrap_or_default());
-            return Some((RestoreTarget { latest: true, ..wanted }, moment));
-        }
-        Target::Time(time) => {
-            // The API has whole seconds.
-            let time = Time(time.0 / 1_000 * 1_000);
-            wanted.time = Some(v1::Time(to_timestamp(time)?));
-            let has = |it: &&RestorableWindow| {
-                from_api(&it.from) <= time && (time <= from_api(&it.to) || is_last(it))
-            };
-            (windows.iter().rfind(has), format!("{} ({})", show_time(time), ago(time, now)))
-        }
-        Target::Revision(revision) => {
-            wanted.revision = Some(revision);
-            let has = |it: &&RestorableWindow| {
-                it.from_revision <= revision && (revision <= it.to_revision || is_last(it))
-            };
-            (windows.iter().rfind(has), format!("revision {revision}"))
-        }
-    };
-    let has_begun = |first: &RestorableWindow| match target {
-        Target::Time(time) => from_api(&first.from) <= time,
-        _ => Some(first.from_revision) <= wanted.revision,
-    };
-    if windows.first().is_some_and(has_begun) {
-        wanted.cluster = Some(window?.cluster_id.clone());
-    }
-    Some((wanted, moment))
 }
 
 /// The location of one file in this folder.
