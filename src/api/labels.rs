@@ -153,6 +153,8 @@ pub const TRIAL_OF: &str = "trial-of-";
 
 /// On an EtcdSnapshot: name of the EtcdSnapshotSchedule that made it and may delete it. Without this label it stays.
 pub const SCHEDULE: &str = "etcd-operator.cozystack.io/schedule";
+/// On an EtcdDefrag: "true" if members are defragmented even if their volumes may fill up, as `kubectl etcd defrag --force` asks.
+pub const FORCE_DEFRAG: &str = "etcd-operator.cozystack.io/force-defrag";
 /// On an EtcdDefrag: name of the EtcdDefragPolicy that made it.
 pub const DEFRAG_POLICY: &str = "etcd-operator.cozystack.io/defrag-policy";
 /// On an EtcdSnapshot that a schedule made, and on an EtcdDefrag that a policy made: the time that it was due.

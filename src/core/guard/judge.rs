@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use super::transferee::{Follower, MAX_LEARNER_LAG, rank_transferees};
 use crate::{
     etcd::{Alarm, ListedMember, MemberList, MemberStatus, Probe, quorum},
     ids::{ClusterId, MemberId, PeerUrl, Uid},
@@ -160,11 +161,6 @@ pub struct Evidence<'a> {
 /// itself would promote a dead learner. The value is chosen, not measured.
 pub const MIN_PROBE_GAP: Duration = Duration::from_secs(1);
 
-/// How many entries a learner may be behind when it is promoted. etcd asks for 90 % of the leader's
-/// index, which in an old cluster is satisfied thousands of entries behind; it keeps 5,000 entries
-/// for followers to catch up with.
-pub const MAX_LEARNER_LAG: u64 = 1_000;
-
 /// The retry delay while waiting for etcd's own 5 s rule or for a probe.
 pub(super) const SOON: Duration = Duration::from_millis(500);
 
@@ -243,11 +239,6 @@ impl Evidence<'_> {
         let serving = || self.list.voters().filter(|m| self.serves(m));
         let alarm = serving().filter_map(|m| self.probe(m.id)?.status()).any(|s| s.has_alarm(Alarm::NoSpace));
         alarm && self.restarting.is_none() && serving().count() >= quorum(self.list.voters().count())
-    }
-
-    /// Whether a link is broken in both directions. One direction carries raft's messages both ways.
-    fn are_apart(&self, one: MemberId, other: MemberId) -> bool {
-        self.broken_links.contains(&(one, other)) && self.broken_links.contains(&(other, one))
     }
 
     /// The leader according to the voter with the highest term, if that leader is a listed voter.
@@ -543,31 +534,28 @@ fn move_leader(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     }
 }
 
-/// The transferee reaches a quorum without the leader. It should have caught up, because etcd drops writes until it has, and
-/// should not have to hand over again soon.
+/// Hands over to the best transferee, or to the one that the change names.
 fn transfer(change: &Change, member: &ListedMember, e: &Evidence<'_>) -> Option<Verdict> {
-    let others = || e.list.voters().filter(|m| m.id != member.id && e.serves(m));
-    let applied = |m: &ListedMember| e.probe(m.id).and_then(Probe::status).map_or(0, |s| s.applied_index);
-    let caught_up = others().map(applied).max().unwrap_or(0).saturating_sub(MAX_LEARNER_LAG);
+    let follower = |m: &ListedMember| Follower {
+        id: m.id,
+        applied_index: e.probe(m.id).and_then(Probe::status).map_or(0, |s| s.applied_index),
+        stability: e.stability.get(&m.id).copied(),
+    };
+    let followers = Vec::from_iter(e.list.voters().filter(|m| m.id != member.id && e.serves(m)).map(follower));
     // The only voter has no member to hand over to, and is never removed.
-    if others().next().is_none() && matches!(change, Change::Restart { .. } | Change::Defragment { .. }) {
+    if followers.is_empty() && matches!(change, Change::Restart { .. } | Change::Defragment { .. }) {
         return None;
     }
-    let needed = quorum(e.list.voters().count()).min(others().count());
-    let is_wanted = |m: &&ListedMember| match change {
-        Change::MoveLeader { to: Some(url), .. } => m.is_at(url),
+    let is_wanted = |id: &MemberId| match change {
+        Change::MoveLeader { to: Some(url), .. } => e.list.by_id(*id).is_some_and(|m| m.is_at(url)),
         _ => true,
     };
-    let transferee = others()
-        .filter(is_wanted)
-        .filter(|m| others().filter(|other| !e.are_apart(m.id, other.id)).count() >= needed)
-        .max_by_key(|m| (applied(m) >= caught_up, e.stability.get(&m.id), applied(m), m.id));
-    match transferee {
+    match rank_transferees(&followers, e.list.voters().count(), &e.broken_links).into_iter().find(is_wanted) {
         Some(_) if e.now < e.transfer_not_before => wait(Reason::LeaderTransferFailed),
         Some(_) if e.transferred_for_other => wait(Reason::InProgress),
-        Some(transferee) => Some(Verdict::Allow(Call::MoveLeader { from: member.id, to: transferee.id })),
-        None if needed > 0 => wait(Reason::PeerUnreachable),
-        None => wait(Reason::AwaitingQuorum),
+        Some(to) => Some(Verdict::Allow(Call::MoveLeader { from: member.id, to })),
+        None if followers.is_empty() => wait(Reason::AwaitingQuorum),
+        None => wait(Reason::PeerUnreachable),
     }
 }
 

@@ -5,10 +5,10 @@ mod judge;
 mod machine;
 mod memory;
 mod request;
+mod transferee;
 
-pub use judge::{
-    AmbiguousCall, Call, Change, DefragThreshold, Evidence, MAX_LEARNER_LAG, MIN_PROBE_GAP, Verdict, judge,
-};
+pub use judge::{AmbiguousCall, Call, Change, DefragThreshold, Evidence, MIN_PROBE_GAP, Verdict, judge};
 pub use machine::{Command, Defragmentation, Event, Guard};
 pub use memory::{GRANT_TTL, Grant, GuardMemory, Observation, rank, weigh};
 pub use request::{Answer, GuardReport, MemberOutcome, Request};
+pub use transferee::{Follower, MAX_LEARNER_LAG, rank_transferees};

@@ -9,7 +9,7 @@ pub use crate::guard::MemberOutcome;
 use crate::{
     action::{ClusterDecision, Wait},
     cluster,
-    disk::MIB,
+    disk::{MIB, NoRoom},
     etcd::{Alarm, Probe},
     guard::{Change, DefragThreshold},
     health,
@@ -60,9 +60,7 @@ pub fn pending(first: Option<&DefragView>, s: &ClusterSituation) -> Vec<MemberNa
     }
     let Some(defrag) = first else { return Vec::new() };
     let is_pending = |m: &&MemberFacts| {
-        defrag.selects(m)
-            && nospace::no_room_to_defragment(m).is_none()
-            && !is_done(&defrag.status.members, m)
+        defrag.selects(m) && defrag.find_lack_of_room(m).is_none() && !is_done(&defrag.status.members, m)
     };
     s.voters().filter(is_pending).map(|m| m.member.name.clone()).collect()
 }
@@ -80,11 +78,17 @@ pub struct DefragView {
     pub uid: Uid,
     /// Which members to defragment, or what is wrong with the rule.
     pub rule: Result<Rule, String>,
+    /// Whether a user takes the risk that a volume fills up.
+    pub is_forced: bool,
     /// Its current status.
     pub status: Progress,
 }
 
 impl DefragView {
+    fn find_lack_of_room(&self, m: &MemberFacts) -> Option<NoRoom> {
+        nospace::no_room_to_defragment(m).filter(|_| !self.is_forced)
+    }
+
     fn selects(&self, m: &MemberFacts) -> bool {
         let threshold = self.rule.as_ref().map(|rule| rule.threshold(m.quota()));
         m.probe.status().is_some_and(|status| threshold.is_ok_and(|threshold| threshold.is_met(status)))
@@ -474,7 +478,7 @@ fn progress_of<'a>(
     // After each defragmentation a member needs a moment to serve again. That is not worth a status write.
     let next = next.filter(|_| s.voters().all(|m| m.probe.serves()));
     if let Some(m) = next.filter(|m| defrag.selects(m))
-        && let Some(why) = nospace::no_room_to_defragment(m)
+        && let Some(why) = defrag.find_lack_of_room(m)
     {
         let message =
             format!("member {} was not defragmented: {why}, then create the EtcdDefrag again", m.member.name);

@@ -150,7 +150,7 @@ pub enum Command {
         /// The cluster.
         #[command(flatten)]
         arg: ClusterArg,
-        /// EtcdMember that becomes the leader. Default: the voter with the most recent data
+        /// EtcdMember that becomes the leader. Default: the voter that the operator would choose
         #[arg(long, value_name = "MEMBER")]
         to: Option<String>,
     },

@@ -1,28 +1,36 @@
-//! `kubectl etcd defrag`: defragments one member at a time, or only that of --pod.
-//!
-//! The leader goes last, after it has transferred leadership. A member serves nothing while it is defragmented, so all
-//! other voters must serve.
+//! `kubectl etcd defrag`: creates an EtcdDefrag for all members, and follows it.
+
+mod pod;
 
 use std::time::Duration;
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, EtcdOptions, Reason, StorageMedium, bytes, conditions, names,
+    DefragOutcome, DefragPhase, DefragRule, EtcdCluster, EtcdDefrag, EtcdDefragSpec, EtcdDefragStatus, Reason,
+    conditions, labels,
 };
-use etcd_operator_core::{disk, etcd::EtcdFailure};
-use etcd_operator_etcd::EtcdReads as _;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::ResourceExt as _;
-
-use super::{ClusterArg, Failure, Kubernetes, Screen, Selection, defrag_lease, progress, qualified_name};
-use crate::{
-    connect::{Voter, request},
-    output::units::size,
+use k8s_openapi::api::core::v1::LocalObjectReference;
+use kube::{
+    Api, ResourceExt as _,
+    api::{DeleteParams, PostParams},
 };
+use tokio::sync::watch;
 
-/// For one member. etcd rewrites about 100 MB a second, and is designed for at most 8 GB.
-const DEFRAG_TIMEOUT: Duration = Duration::from_secs(600);
-/// For a member to serve again afterwards.
-const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
+use super::{
+    ClusterArg, Failure, Kubernetes, Screen,
+    follow::{End, Step, changes, follow, named},
+    handover::{self, Work},
+    request,
+};
+use crate::output::units::size;
+
+/// For all members. etcd rewrites about 100 MB a second, and is designed for at most 8 GB.
+const TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How long a member may be down, or another change may run. A member needs a moment to serve after its defragmentation.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a finished EtcdDefrag stays, for a user who has left the command with Ctrl-C.
+const TTL_SECONDS: i32 = 3_600;
+/// With these reasons an EtcdDefrag goes on by itself.
+const UNDER_WAY: [Reason; 3] = [Reason::Defragmenting, Reason::AnotherDefragFirst, Reason::SnapshotRunning];
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -30,173 +38,132 @@ pub(super) async fn run(
     force: bool,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let selection = Selection::of(kubernetes, arg.cluster.as_deref()).await?;
-    let Some(cluster) = selection.cluster.clone() else {
-        progress::show(format!("defragmenting {}", selection.name()));
-        // The Pod belongs to no EtcdCluster, so the other members are unknown.
-        return Ok(selection.connection.etcd.defragment(selection.pod_endpoint()?, DEFRAG_TIMEOUT).await?);
-    };
-    let work = Box::pin(defragment(kubernetes, &cluster, selection, force, screen));
-    defrag_lease::hold(kubernetes, &cluster, work).await
+    if let Some(pod) = &kubernetes.flags.pod {
+        return Box::pin(pod::run(kubernetes, pod, force)).await;
+    }
+    let cluster = kubernetes.cluster(arg.cluster.as_deref()).await?;
+    let status = watch::Sender::new(EtcdDefragStatus::default());
+    // Only the result goes to stdout.
+    let was_diverted = screen.set_diverted(true);
+    let ended = defragment(kubernetes, &cluster, force, &status, screen).await;
+    screen.set_diverted(was_diverted);
+    let printed = describe_members(&status.borrow()).into_iter().try_for_each(|line| screen.println(line));
+    ended.and(printed)
 }
 
+/// `status` gets each status of the EtcdDefrag.
 async fn defragment(
     kubernetes: &Kubernetes,
     cluster: &EtcdCluster,
-    mut selection: Selection,
     force: bool,
+    status: &watch::Sender<EtcdDefragStatus>,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    // Checked first: a change in progress is the best explanation for a member that does not serve.
-    check_not_progressing(cluster).map_err(Failure::Refused)?;
-    let (name, pod) = (qualified_name(cluster), &kubernetes.flags.pod);
-    if pod.is_some() {
-        selection = Selection::of_cluster(kubernetes, Some(&name)).await?;
-    }
-    let mut names: Vec<String> = all_voters(&selection).await?.into_iter().map(|v| v.name).collect();
-    if let Some(pod) = pod {
-        names.retain(|name| name == pod);
-        if names.is_empty() {
-            return Err(Failure::refused(format!("{pod} is not a voter of {name}. Nothing was changed")));
-        }
-    }
-    for member in names {
-        // The operator may have started a change meanwhile, and the leader may have changed.
-        check_not_progressing(&kubernetes.cluster(Some(&name)).await?).map_err(Failure::Refused)?;
-        let voters = all_voters(&selection).await?;
-        let Some(voter) = voters.iter().find(|v| v.name == member) else {
-            return Err(Failure::refused(format!(
-                "{member} is no longer a voter. It and the remaining members were not defragmented"
-            )));
-        };
-        if !force {
-            check_room(kubernetes, &selection, voter).await?;
-        }
-        if voter.leads
-            && let Some(transferee) = voters.iter().filter(|v| !v.leads).max_by_key(|v| v.raft_index)
-        {
-            selection.move_leader(voter, transferee).await?;
-            if pod.is_none() {
-                screen.println(format!("{member}: leadership transferred to {}", transferee.name))?;
-            }
-        }
-        progress::show(format!("defragmenting {member}, {}", size(voter.db_size)));
-        selection.connection.etcd.defragment(&voter.target, DEFRAG_TIMEOUT).await?;
-        let after = wait_until_serving(&selection, voter).await?;
-        if pod.is_none() {
-            screen.println(format!("{member}: {} before, {} now", size(voter.db_size), size(after)))?;
-        }
-    }
-    Ok(())
-}
-
-/// Refuses if the defragmentation may fill the member's volume.
-async fn check_room(kubernetes: &Kubernetes, selection: &Selection, voter: &Voter) -> Result<(), Failure> {
-    let name = &voter.name;
-    let Some(member) = selection.members.iter().find(|m| m.name_any() == *name) else { return Ok(()) };
-    let (namespace, claim) = (member.namespace().unwrap_or_default(), names::pvc(name));
-    let claims = kubernetes.api::<PersistentVolumeClaim>(&namespace);
-    // The command needs no right to read PVCs.
-    let pvc = request(format!("reading PVC {namespace}/{claim}"), claims.get(&claim)).await.ok();
-    match explain_no_room(member, pvc.as_ref(), voter.db_size, voter.in_use) {
-        None => Ok(()),
-        Some(why) => Err(Failure::refused(format!(
-            "{name} and the remaining members were not defragmented: {why}. To take the risk, add --force"
-        ))),
-    }
-}
-
-/// Why the volume cannot hold a copy of the bytes `in_use` beside the database `file`. Without a PVC, the size in the spec counts.
-fn explain_no_room(
-    member: &EtcdMember,
-    pvc: Option<&PersistentVolumeClaim>,
-    file: u64,
-    in_use: u64,
-) -> Option<String> {
-    let storage = &member.spec.storage;
-    let pvc = pvc.filter(|_| storage.medium == StorageMedium::Volume);
-    let capacity = pvc.and_then(|pvc| pvc.status.as_ref()?.capacity.as_ref()?.get("storage"));
-    let volume = bytes(capacity.unwrap_or(&storage.size)).and_then(|volume| u64::try_from(volume).ok());
-    let size = bytes(&member.spec.storage.size).and_then(|size| u64::try_from(size).ok());
-    let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref(), size.unwrap_or(u64::MAX));
-    disk::no_room_to_defragment(volume?, wal, file, in_use).map(|no_room| no_room.to_string())
-}
-
-/// Refuses while the operator changes the members. The operator keeps trying after the progress deadline.
-fn check_not_progressing(cluster: &EtcdCluster) -> Result<(), String> {
-    let status = cluster.status_or_default();
-    let progressing = conditions::find(&status.conditions, conditions::PROGRESSING);
-    let stuck = Reason::DeadlineExceeded.to_string();
-    match progressing.filter(|p| p.status == "True" || p.reason == stuck) {
-        None => Ok(()),
-        Some(changing) => Err(format!(
-            "the operator is changing {}, and two members must not be down at once. Wait for the change to finish: {}",
-            cluster.name_any(),
-            changing.message
-        )),
-    }
-}
-
-/// All voters, the leader last. An error unless each of them serves.
-async fn all_voters(selection: &Selection) -> Result<Vec<Voter>, Failure> {
-    let (voters, failures) = selection.voters().await;
-    let wanted = selection.members.iter().filter(|m| m.status.as_ref().is_some_and(|s| s.is_voter)).count();
-    if voters.is_empty() || voters.len() < wanted {
-        let why = if failures.is_empty() { "Pods are not running".to_owned() } else { failures.join("; ") };
-        return Err(Failure::refused(format!(
-            "not all {wanted} voters of {} are known to serve: {why}. A member serves nothing while it is defragmented, so all \
-             others must serve. Run kubectl etcd doctor",
-            selection.name(),
-        )));
-    }
-    Ok(voters)
-}
-
-/// Returns the size of the member's database.
-async fn wait_until_serving(selection: &Selection, voter: &Voter) -> Result<u64, Failure> {
-    let etcd = &selection.connection.etcd;
-    let serves = async {
-        while !matches!(etcd.linearizable_read(&voter.target).await, Ok(()) | Err(EtcdFailure::Auth(..))) {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
+    let with_way_out = |failure: Failure| {
+        Failure::refused(format!("{failure}\nWithout the operator, defragment one member at a time with --pod"))
     };
-    if tokio::time::timeout(SERVING_TIMEOUT, serves).await.is_err() {
-        return Err(Failure::refused(format!(
-            "{} was defragmented and still does not serve after {SERVING_TIMEOUT:?}. The remaining members were skipped. Run kubectl etcd doctor",
-            voter.name
-        )));
+    handover::check(kubernetes, cluster, Work::Members, screen).await.map_err(with_way_out)?;
+    let namespace = cluster.namespace().unwrap_or_default();
+    let api: Api<EtcdDefrag> = kubernetes.api(&namespace);
+    // The API server may be unable to write, because it runs on this full etcd.
+    let created = request("creating an EtcdDefrag", api.create(&PostParams::default(), &build(cluster, force))).await;
+    let name = created.map_err(with_way_out)?.name_any();
+    screen.say(format!("EtcdDefrag {name} is created, and goes on after Ctrl-C"))?;
+
+    let read = async || {
+        let found = request(format!("reading EtcdDefrag {name}"), api.get_opt(&name)).await?;
+        let found = found.ok_or_else(|| Failure::refused(format!("EtcdDefrag {name} was deleted")))?;
+        status.send_replace(found.status.unwrap_or_default());
+        Ok(step(&status.borrow()))
+    };
+    let changes = vec![changes::<EtcdDefrag>(kubernetes, &namespace, named(&name))];
+    let why = match follow(kubernetes, changes, TIMEOUT, screen, read).await? {
+        End::Done => return Ok(()),
+        End::Blocked(why) if status.borrow().phase == Some(DefragPhase::Failed) => {
+            return Err(Failure::refused(why));
+        }
+        End::Blocked(why) => why,
+        End::TimedOut(_) => "the defragmentation has not finished within an hour".to_owned(),
+    };
+    // Otherwise it would stop members whenever the cause ends.
+    let fate = match request("deleting", api.delete(&name, &DeleteParams::default())).await {
+        Ok(_) => format!("EtcdDefrag {name} is withdrawn"),
+        Err(_) => format!("EtcdDefrag {name} stays. To withdraw it, run kubectl delete etcddefrag {name}"),
+    };
+    Err(with_way_out(Failure::refused(format!("{why}\n{fate}"))))
+}
+
+fn build(cluster: &EtcdCluster, force: bool) -> EtcdDefrag {
+    let spec = EtcdDefragSpec {
+        cluster_ref: LocalObjectReference { name: cluster.name_any() },
+        rule: Some(DefragRule { all: true, ..DefragRule::default() }),
+        ttl_seconds_after_finished: Some(TTL_SECONDS),
+    };
+    let mut defrag = EtcdDefrag::new("", spec);
+    defrag.metadata.name = None;
+    defrag.metadata.generate_name = Some(format!("{}-manual-", cluster.name_any()));
+    defrag.annotations_mut().extend(force.then(|| (labels::FORCE_DEFRAG.to_owned(), "true".to_owned())));
+    defrag
+}
+
+fn step(status: &EtcdDefragStatus) -> Step {
+    let Some(ready) = conditions::find(&status.conditions, conditions::READY) else {
+        return Step::Unread("the EtcdDefrag".to_owned());
+    };
+    let message = ready.message.clone();
+    match status.phase {
+        Some(DefragPhase::Complete) => Step::Done(String::new()),
+        Some(DefragPhase::Failed) => Step::Blocked(message, Duration::ZERO),
+        _ if UNDER_WAY.iter().any(|reason| ready.reason == reason.as_str()) => Step::Waits(message),
+        _ => Step::Blocked(message, PATIENCE),
     }
-    Ok(etcd.status(&voter.target).await?.db_size)
+}
+
+/// A line for each member that was defragmented.
+fn describe_members(status: &EtcdDefragStatus) -> Vec<String> {
+    let show = |bytes: Option<i64>| bytes.map_or("unknown".to_owned(), |bytes| size(bytes.unsigned_abs()));
+    let done = status.members.iter().filter(|m| m.outcome == Some(DefragOutcome::Defragmented));
+    done.map(|m| format!("{}: {} before, {} now", m.name, show(m.db_size_before), show(m.db_size_after))).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::{Value, from_value, json};
 
     use super::*;
     use crate::fixtures::healthy;
 
-    #[test]
-    fn no_member_is_defragmented_while_the_operator_changes_the_cluster() {
-        let mut cluster = healthy().cluster;
-        assert_eq!(check_not_progressing(&cluster), Ok(()));
-        let mut check = |status: &str, reason: &str| {
-            let progressing = &mut cluster.status.as_mut().unwrap().conditions[1];
-            (progressing.status, progressing.reason) = (status.to_owned(), reason.to_owned());
-            check_not_progressing(&cluster)
-        };
-        assert!(check("True", "Scaling").is_err());
-        assert!(check("False", "DeadlineExceeded").is_err());
+    fn status(phase: &str, reason: Reason, members: &Value) -> EtcdDefragStatus {
+        let ready = json!({"type": "Ready", "status": "False", "reason": reason.as_str(), "message": "why",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        from_value(json!({"phase": phase, "conditions": [ready], "members": members})).unwrap()
     }
 
     #[test]
-    fn a_volume_without_room_for_the_copy_is_refused() {
-        let member = healthy().members.remove(0);
-        let large: PersistentVolumeClaim =
-            from_value(json!({"metadata": {}, "status": {"capacity": {"storage": "8Gi"}}})).unwrap();
-        let check = |pvc, mib: u64| explain_no_room(&member, pvc, mib * disk::MIB, mib * disk::MIB);
-        assert_eq!(check(None, 200), None);
-        assert!(check(None, 400).unwrap().contains("1024 MiB has no room"));
-        assert_eq!(check(Some(&large), 400), None);
+    fn the_etcd_defrag_takes_every_member_and_risks_a_full_volume_only_with_force() {
+        let [plain, forced] = [false, true].map(|force| build(&healthy().cluster, force));
+        let spec = json!({"clusterRef": {"name": "db"}, "rule": {"all": true}, "ttlSecondsAfterFinished": 3_600});
+        assert_eq!(json!(plain.spec), spec);
+        assert!(plain.annotations().is_empty());
+        assert_eq!(forced.annotations()[labels::FORCE_DEFRAG], "true");
+    }
+
+    #[test]
+    fn the_command_keeps_waiting_only_for_what_ends_by_itself() {
+        let of = |phase, reason| step(&status(phase, reason, &json!([])));
+        assert!(matches!(step(&EtcdDefragStatus::default()), Step::Unread(_)));
+        assert_eq!(of("Pending", Reason::AnotherDefragFirst), Step::Waits("why".into()));
+        assert_eq!(of("Running", Reason::Defragmenting), Step::Waits("why".into()));
+        assert_eq!(of("Running", Reason::VoterNotServing), Step::Blocked("why".into(), PATIENCE));
+        assert_eq!(of("Failed", Reason::DefragFailed), Step::Blocked("why".into(), Duration::ZERO));
+        assert_eq!(of("Complete", Reason::Defragmented), Step::Done(String::new()));
+    }
+
+    #[test]
+    fn a_run_that_failed_still_reports_the_members_that_are_done() {
+        let members = json!([{"name": "a", "outcome": "Defragmented", "dbSizeBefore": 58_000_000, "dbSizeAfter": 43_000_000},
+            {"name": "b", "outcome": "Failed", "dbSizeBefore": 1}, {"name": "c", "outcome": "Pending"}]);
+        let lines = describe_members(&status("Failed", Reason::DefragFailed, &members));
+        assert_eq!(lines, ["a: 58 MB before, 43 MB now"]);
     }
 }

@@ -6,7 +6,6 @@ mod backup;
 mod compact;
 pub(crate) mod completion;
 mod defrag;
-mod defrag_lease;
 mod doctor;
 mod events;
 mod follow;

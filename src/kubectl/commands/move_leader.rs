@@ -1,5 +1,7 @@
 //! `kubectl etcd move-leader`: transfers leadership to another voter.
 
+use etcd_operator_etcd::EtcdWrites as _;
+
 use super::{ClusterArg, Failure, Kubernetes, Screen, Selection};
 
 pub(super) async fn run(
@@ -17,12 +19,16 @@ pub(super) async fn run(
     let transferee = match to.as_deref() {
         Some(name) if name == leader.name => return screen.println(format!("{name} is already the leader")),
         Some(name) => voters.iter().find(|v| v.name == name),
-        None => voters.iter().filter(|v| !v.leads).max_by_key(|v| v.raft_index),
+        None => selection.rank_transferees(&voters).first().copied(),
     };
     let Some(transferee) = transferee else {
-        let why = to.map_or("no other voter serves".into(), |to| format!("{to} is not a serving voter"));
+        let why = match to {
+            Some(to) => format!("{to} is not a serving voter"),
+            None if voters.len() > 1 => "no other voter reaches a quorum without the leader".to_owned(),
+            None => "no other voter serves".to_owned(),
+        };
         return Err(Failure::refused(format!("{why}, so {} stays the leader", leader.name)));
     };
-    selection.move_leader(leader, transferee).await?;
+    selection.connection.etcd.move_leader(&leader.target, transferee.status.member_id).await?;
     screen.println(format!("Leadership transferred from {} to {}", leader.name, transferee.name))
 }

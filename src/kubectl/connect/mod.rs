@@ -9,6 +9,7 @@ mod observe;
 mod selection;
 mod session;
 mod timeout;
+mod transferees;
 
 pub use etcd::{EtcdConnection, secret_with};
 pub(crate) use flags::quote;

@@ -1,8 +1,8 @@
 //! The cluster or Pod that a command acts on, with the connection to its etcd.
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
-use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
-use etcd_operator_etcd::{EtcdReads as _, EtcdWrites as _};
+use etcd_operator_core::{etcd::{EtcdFailure, MemberStatus}, observed::Endpoint};
+use etcd_operator_etcd::EtcdReads as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
@@ -14,6 +14,7 @@ use crate::{failure::Failure, progress};
 pub(crate) struct Selection {
     pub(crate) cluster: Option<EtcdCluster>,
     pub(crate) members: Vec<EtcdMember>,
+    pub(crate) pods: Vec<Pod>,
     pub(crate) connection: EtcdConnection,
     /// The Pod of --pod.
     pub(crate) pod: Option<String>,
@@ -24,9 +25,7 @@ pub(crate) struct Voter {
     pub(crate) name: String,
     pub(crate) target: Endpoint,
     pub(crate) leads: bool,
-    pub(crate) raft_index: u64,
-    pub(crate) db_size: u64,
-    pub(crate) in_use: u64,
+    pub(crate) status: MemberStatus,
 }
 
 impl Selection {
@@ -43,9 +42,10 @@ impl Selection {
             Some(cluster) => kubernetes.members(cluster).await?,
             None => Vec::new(),
         };
-        let connection = EtcdConnection::open(kubernetes, cluster.as_ref(), &members, &[pod]).await?;
+        let pods = vec![pod];
+        let connection = EtcdConnection::open(kubernetes, cluster.as_ref(), &members, &pods).await?;
         progress::show(format!("waiting for etcd in Pod {name}"));
-        Ok(Self { cluster, members, connection, pod: Some(name.clone()) })
+        Ok(Self { cluster, members, pods, connection, pod: Some(name.clone()) })
     }
 
     /// The whole cluster, even with --pod.
@@ -57,7 +57,7 @@ impl Selection {
         if let Some(failure) = connection.credentials_error.take() {
             return Err(failure);
         }
-        Ok(Self { cluster: Some(cluster), members, connection, pod: None })
+        Ok(Self { cluster: Some(cluster), members, pods, connection, pod: None })
     }
 
     /// The name of the Pod or of the cluster, for messages.
@@ -86,15 +86,7 @@ impl Selection {
             target.expected.cluster_id.get_or_insert(status.cluster_id);
             target.expected.member_id.get_or_insert(status.member_id);
             let leads = status.leader == Some(status.member_id);
-            let (raft_index, db_size, in_use) = (status.raft_index, status.db_size, status.db_size_in_use);
-            Ok::<_, EtcdFailure>(Some(Voter {
-                name: name.clone(),
-                target,
-                leads,
-                raft_index,
-                db_size,
-                in_use,
-            }))
+            Ok::<_, EtcdFailure>(Some(Voter { name: name.clone(), target, leads, status }))
         };
         let answers = futures::future::join_all(self.connection.targets.iter().map(ask)).await;
         let (mut voters, mut failures) = (Vec::new(), Vec::new());
@@ -123,11 +115,5 @@ impl Selection {
     /// The endpoint for a cluster-wide request: the Pod of --pod, or a voter that serves.
     pub(crate) async fn any_endpoint(&self) -> Result<Endpoint, Failure> {
         if self.pod.is_some() { self.pod_endpoint().cloned() } else { Ok(self.serving_voter().await?.target) }
-    }
-
-    pub(crate) async fn move_leader(&self, leader: &Voter, transferee: &Voter) -> Result<(), Failure> {
-        let id = transferee.target.expected.member_id;
-        let id = id.ok_or_else(|| Failure::refused("the new leader's member ID is unknown"))?;
-        Ok(self.connection.etcd.move_leader(&leader.target, id).await?)
     }
 }

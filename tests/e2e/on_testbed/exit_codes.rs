@@ -1,11 +1,9 @@
 //! Exit code 0 of the plugin means that the work is done, and a failure is never 0.
 
-use etcd_operator_api::{EtcdMember, conditions, labels};
-use k8s_openapi::{api::coordination::v1::Lease, jiff::Timestamp};
-use kube::ResourceExt as _;
+use etcd_operator_api::{DefragPhase, EtcdDefrag, EtcdMember, conditions, labels};
+use kube::{ResourceExt as _, api::ListParams};
 use serde_json::json;
 
-use crate::backup::create;
 use crate::continuous::run;
 use crate::on_call::fails;
 use crate::recovery::{lose, members};
@@ -23,27 +21,30 @@ async fn with_three_members(name: &str) -> (Scene, Vec<String>) {
 #[tokio::test]
 async fn no_work_is_handed_to_an_operator_that_has_stopped() {
     let (scene, names) = with_three_members("stopped").await;
+    let defrags = async || scene.api::<EtcdDefrag>().list(&ListParams::default()).await.unwrap().items;
     let refuses = async |cause: &str| {
         let [replace, leave] = ["replace-member", "leave --pod"].map(|verb| format!("{verb} {}", names[0]));
-        for line in ["restart", &replace, &leave, "recover --yes"] {
+        for line in ["restart", "defrag", &replace, &leave, "recover --yes"] {
             let said = fails(&scene, line).await;
             assert!(said.contains(cause) && said.contains("Nothing was changed"), "{line}: {said}");
         }
         assert!(scene.members().await.iter().all(|member| member.metadata.deletion_timestamp.is_none()));
         assert!(!scene.get("db").await.annotations().contains_key(labels::RESTARTED_AT));
+        assert!(defrags().await.is_empty());
     };
     run(&scene, "pause").await;
     refuses("is paused").await;
+    assert_eq!(run(&scene, &format!("defrag --pod {}", names[2])).await, "", "--pod needs no operator");
     run(&scene, "resume").await;
     scene.edit("db", json!({"spec": {"resources": {"limits": {"memory": "400m"}}}})).await;
     refuses("InvalidSpec").await;
     scene.edit("db", json!({"spec": {"resources": null}})).await;
     run(&scene, "wait").await;
 
-    let lease = json!({"metadata": {"name": "db-kubectl-etcd-defrag"},
-        "spec": {"renewTime": Timestamp::now().strftime("%FT%T%.6fZ").to_string()}});
-    create::<Lease>(&scene, lease).await;
-    assert!(fails(&scene, &format!("defrag --pod {}", names[0])).await.contains("another defrag command"));
+    let said = run(&scene, "defrag").await;
+    assert!(said.lines().count() == 3 && names.iter().all(|name| said.contains(name)), "{said}");
+    let status = defrags().await.remove(0).status.unwrap();
+    assert_eq!((status.phase, status.defragmented), (Some(DefragPhase::Complete), 3));
     assert!(run(&scene, "restart").await.contains("not done yet"));
     run(&scene, "wait").await;
     scene.finish().await;

@@ -252,7 +252,7 @@ mod slow {
                 "alarm list",
                 "alarm disarm",
                 "usage",
-                "defrag",
+                &format!("defrag --pod {member}"),
                 "compact",
                 &format!("snapshot save {folder}/{n}.db"),
             ] {
@@ -261,6 +261,7 @@ mod slow {
             if reaches_etcd {
                 assert_eq!(data("alarm list").await["alarms"], json!([]));
             }
+            attempt("defrag", edits).await;
             let paused = attempt("pause", edits).await;
             assert_eq!(paused.contains(user), edits, "{paused}");
             attempt("resume", edits).await;

@@ -51,6 +51,7 @@ const HEALTHY: &[&str] = &[
     "alarm disarm",
     "compact --yes",
     "defrag",
+    "defrag --pod db-4s684",
     "top",
     "move-leader",
     "snapshot save copy.db",
@@ -82,7 +83,7 @@ const DOWN: &[&str] = &[
     "health",
     "members",
     "doctor",
-    "defrag",
+    "defrag --pod db-4s684",
     "restart",
     "recover --from db-4s684 --force --yes --timeout 0",
 ];
