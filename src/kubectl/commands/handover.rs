@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, Reason, conditions};
+use etcd_operator_core::reason::Class;
 use kube::ResourceExt as _;
 
 use super::{
@@ -10,17 +11,6 @@ use super::{
     follow::{Changes, End, Step, UNREAD, cluster_changes, current, follow},
 };
 use crate::output::units::age;
-
-/// With these the operator changes no member until a user acts.
-const STOPS: [Reason; 5] = [
-    Reason::InvalidSpec,
-    Reason::FormerCluster,
-    Reason::ForeignClusterID,
-    Reason::MemberIdMismatch,
-    Reason::UnexplainedMember,
-];
-/// With these it cannot log in to etcd.
-const LOCKED_OUT: [Reason; 2] = [Reason::AuthRequiredNotConfigured, Reason::AuthCredentialsRejected];
 
 /// What the operator is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,18 +62,17 @@ fn readiness(cluster: &EtcdCluster, work: Work) -> Step {
     if cluster.spec.replicas == 0 {
         return refuse(format!("{name} is scaled to zero. First raise its replicas"));
     }
-    let find = |kind, reasons: &[Reason]| {
-        let found = conditions::find(&status.conditions, kind);
-        found.filter(|found| reasons.iter().any(|reason| found.reason == reason.as_str()))
+    let find = |kind, holds: fn(Reason) -> bool| {
+        conditions::find(&status.conditions, kind).filter(|found| found.reason.parse().is_ok_and(holds))
     };
     // The Go operator does not set observedGeneration.
     let is_behind = status.observed_generation.is_some_and(|seen| Some(seen) != cluster.metadata.generation);
-    if is_behind || find(conditions::PROGRESSING, &[Reason::ReconcilePaused]).is_some() {
+    if is_behind || find(conditions::PROGRESSING, |it| it == Reason::ReconcilePaused).is_some() {
         return Step::Unread(format!("the last edit of {name}"));
     }
     let locked_out =
-        [conditions::STALLED, conditions::DEGRADED].into_iter().find_map(|it| find(it, &LOCKED_OUT));
-    match find(conditions::PROGRESSING, &STOPS).or(locked_out.filter(|_| work == Work::Members)) {
+        [conditions::STALLED, conditions::DEGRADED].into_iter().find_map(|kind| find(kind, |it| it.is(Class::LockedOut)));
+    match find(conditions::PROGRESSING, |it| it.is(Class::Halt)).or(locked_out.filter(|_| work == Work::Members)) {
         Some(stop) => {
             refuse(format!("the operator has stopped changing {name}. {}: {}", stop.reason, stop.message))
         }
@@ -154,7 +143,14 @@ mod tests {
             assert!(refusal(&cluster, work).contains("scaled to zero"));
             cluster.annotations_mut().insert(labels::RECONCILE_PAUSED.to_owned(), "true".to_owned());
             assert!(refusal(&cluster, work).contains("kubectl etcd resume db"));
-            for reason in STOPS {
+            for reason in [
+                Reason::InvalidSpec,
+                Reason::FormerCluster,
+                Reason::ForeignClusterID,
+                Reason::MemberIdMismatch,
+                Reason::UnexplainedMember,
+                Reason::CrdsOutdated,
+            ] {
                 assert!(refusal(&with_progressing(reason), work).ends_with(&format!("{reason}: the cause")));
             }
         }

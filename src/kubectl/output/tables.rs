@@ -108,7 +108,8 @@ pub(crate) fn clusters(clusters: &[EtcdCluster], style: Style) -> Text {
     let rows = clusters.iter().map(|cluster| {
         let status = cluster.status_or_default();
         let available = conditions::find(&status.conditions, conditions::AVAILABLE);
-        let problem = diagnosis::problem(&status.conditions).map(|reason| reason.to_string());
+        let problem = diagnosis::problem(&status.conditions, diagnosis::stored_problem(&status));
+        let problem = problem.map(|reason| reason.to_string());
         let available_now = available.map_or("Unknown", |c| &c.status);
         let ready = status.ready_members;
         vec![

@@ -118,11 +118,7 @@ impl Original {
                 ". Later writes had authentication, so it gets auth with a generated password for root";
         }
         let has_auth = spec.auth.as_ref().is_some_and(|auth| auth.enabled);
-        let is_weaker = match (writes.client_tls.as_deref(), spec.client_tls_mode()) {
-            (Some("Server" | "Mutual"), ClientTlsMode::None) => true,
-            (Some("Mutual"), ClientTlsMode::Server) => !has_auth,
-            _ => false,
-        };
+        let is_weaker = writes.client_tls.is_some_and(|had| spec.client_tls_mode().exposes(had, has_auth));
         if is_weaker && !plaintext {
             let client = ClientTls { self_signed: Some(SelfSigned {}), ..Default::default() };
             spec.tls.get_or_insert_default().client = Some(client);

@@ -56,7 +56,7 @@ fn writes_that_had_more_protection_than_the_recorded_spec_get_it_too() {
         let backups: Backups =
             serde_json::from_value(json!({"schedules": [], "snapshots": snapshots})).unwrap();
         let mut writes = etcd_operator_backup::Protection::default();
-        (writes.client_tls, writes.has_auth) = (Some(tls.to_owned()), has_auth);
+        (writes.client_tls, writes.has_auth) = (Some(serde_json::from_value(json!(tls)).unwrap()), has_auth);
         let mut original = original::find(None, &backups.stored(), Some("s1"));
         original.cover(&writes, plaintext);
         original.protect(plaintext);
