@@ -29,7 +29,9 @@ use etcd_operator_core::{
     time::Time,
     topics::membership::join,
     version::EtcdVersion,
-    view::{ClusterView, DEFAULT_MIN_READY, MemberView, ObjectState, Owned, PdbState, PodView, Presence, PvcView},
+    view::{
+        ClusterView, DEFAULT_MIN_READY, MemberView, ObjectState, Owned, PdbState, PodView, Presence, PvcView,
+    },
 };
 use etcd_operator_kubernetes::resources::{self, NewMember, PodSettings};
 

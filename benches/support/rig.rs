@@ -57,7 +57,8 @@ impl Rig {
         let port = || reserve_port([127, 0, 0, 1]);
         let key = fs::read_to_string(KEY).context("reading the key")?;
         let recipient = key.split_whitespace().find(|word| word.starts_with("age1"));
-        let packing = Packing { compressed: true, recipients: Some(Vec::from_iter(recipient.map(str::to_owned))) };
+        let packing =
+            Packing { compressed: true, recipients: Some(Vec::from_iter(recipient.map(str::to_owned))) };
         let plain = bucket(&store.endpoint(), ObjectStore::BUCKET).with_origin(origin("bench/db"));
         let place = Place { packing, ..plain.with_keys(KEY) };
         Ok(Self { folder, store, store_ca: ca.pem(), place, ports: [port()?, port()?, port()?] })
@@ -119,7 +120,8 @@ impl Rig {
 
     /// Starts a recorder, and waits until it has stored something.
     pub async fn recorder(&self, timeline: &str) -> Result<Child> {
-        let usual = self.place.recording(&self.ports[..1], &self.folder.path().join("spool"), self.ports[2].port());
+        let usual =
+            self.place.recording(&self.ports[..1], &self.folder.path().join("spool"), self.ports[2].port());
         let task = Task::Record(Record { timeline: timeline.into(), interval_seconds: 5, ..usual });
         let recorder = self.agent(&task).spawn().context("starting the recorder")?;
         self.until_stored(1).await?;

@@ -85,6 +85,7 @@ pub use defrag_policy::{
     EtcdDefragPolicyStatus,
 };
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
+pub use etcd_operator_task::ClientTlsMode;
 pub use evacuation::Evacuation;
 pub use helper_pods::{HelperPods, HelperProxy};
 pub use jwt::Jwt;
@@ -101,7 +102,6 @@ pub use options::{
 pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
 pub use printable::printable;
 pub use quantity::{bytes, canonical, thousandths};
-pub use etcd_operator_task::ClientTlsMode;
 pub use restore_in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
 pub use snapshot::{
     EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, KeyChanges, SnapshotArtifact, SnapshotPhase,

@@ -203,17 +203,29 @@ impl SnapshotLocation {
             let AzureSnapshotLocation { account, container, key, endpoint, .. } = *azure;
             Store::Azure(Azure { account, container, endpoint, key: key.unwrap_or_default() })
         } else if let Some(gcs) = gcs {
-            Store::Gcs(Gcs { bucket: gcs.bucket, key: gcs.key.unwrap_or_default(), has_workload_identity: false })
+            Store::Gcs(Gcs {
+                bucket: gcs.bucket,
+                key: gcs.key.unwrap_or_default(),
+                has_workload_identity: false,
+            })
         } else {
-            Store::Volume(Volume { mount: mount.into(), path: pvc.and_then(|pvc| pvc.sub_path).unwrap_or_default() })
+            Store::Volume(Volume {
+                mount: mount.into(),
+                path: pvc.and_then(|pvc| pvc.sub_path).unwrap_or_default(),
+            })
         }
     }
 
     /// How new files are packed.
     #[must_use]
     pub fn packing(&self) -> Packing {
-        let keys = |age: &Encryption| age.recipients.iter().flat_map(|key| key.split_whitespace()).map(str::to_owned).collect();
-        Packing { compressed: self.compression == Some(Compression::Zstd), recipients: self.encryption.as_deref().map(keys) }
+        let keys = |age: &Encryption| {
+            age.recipients.iter().flat_map(|key| key.split_whitespace()).map(str::to_owned).collect()
+        };
+        Packing {
+            compressed: self.compression == Some(Compression::Zstd),
+            recipients: self.encryption.as_deref().map(keys),
+        }
     }
 }
 

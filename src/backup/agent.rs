@@ -10,8 +10,8 @@ use tokio::{
 };
 
 use crate::{
-    environment::Environment, expire, failure::Failure, go_operator, prefix, raise_revision, recorder, restore,
-    save, verify,
+    environment::Environment, expire, failure::Failure, go_operator, prefix, raise_revision, recorder,
+    restore, save, verify,
 };
 
 /// Maximum length of a reported message, in characters. The kubelet keeps 4096 bytes of a termination message, and truncated
@@ -30,7 +30,12 @@ pub fn main() -> ExitCode {
     let task = match command.as_str() {
         RUN => read_task(&environment),
         go_operator::SNAPSHOT | go_operator::RESTORE => go_operator::read_task(&command, &environment),
-        "install-tools" => return exit_code(report(&log, restore::install(&environment).map(Outcome::Done).map_err(Error::from))),
+        "install-tools" => {
+            return exit_code(report(
+                &log,
+                restore::install(&environment).map(Outcome::Done).map_err(Error::from),
+            ));
+        }
         "wait-to-join" => return exit_code(report(&log, wait_to_join(arguments.concat().into()))),
         other => Err(Failure::Permanent(format!(
             "the command {other:?} is not one of run, wait-to-join, install-tools, snapshot-agent and restore-agent"

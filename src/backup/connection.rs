@@ -22,7 +22,8 @@ impl Connection {
     /// Reads the certificates again at each call.
     pub(crate) fn open(&self) -> Result<ClusterAccess, Failure> {
         let Etcd { endpoints, cluster_id, tls } = &self.etcd;
-        let parse = |id: &String| id.parse().map_err(|_| Failure::Permanent(format!("{id:?} is not a cluster ID")));
+        let parse =
+            |id: &String| id.parse().map_err(|_| Failure::Permanent(format!("{id:?} is not a cluster ID")));
         Ok(ClusterAccess {
             cluster_id: cluster_id.as_ref().map(parse).transpose()?,
             urls: endpoints.clone(),

@@ -18,17 +18,32 @@ const PASSWORDS: [&str; 3] = [variables::PASSWORD, variables::NEXT_PASSWORD, var
 /// The users that the operator would try on data with or without authentication.
 pub(crate) fn list_users(environment: &Environment, has_auth: bool) -> Vec<Option<(String, String)>> {
     let passwords = PASSWORDS.into_iter().filter_map(|name| environment.get(name));
-    if has_auth { passwords.map(|password| Some(("root".to_owned(), password))).collect() } else { vec![None] }
+    if has_auth {
+        passwords.map(|password| Some(("root".to_owned(), password))).collect()
+    } else {
+        vec![None]
+    }
 }
 
 /// Fails unless etcd becomes ready on `data`, accepts one of the users, and has room for writes. `data` is unusable afterwards.
-pub(crate) async fn dry_run(etcd: &LocalEtcd, data: &Path, uri: &str, users: Vec<Option<(String, String)>>, quota: u64) -> Result<(), Failure> {
+pub(crate) async fn dry_run(
+    etcd: &LocalEtcd,
+    data: &Path,
+    uri: &str,
+    users: Vec<Option<(String, String)>>,
+    quota: u64,
+) -> Result<(), Failure> {
     let port = local_etcd::free_port()?;
     let check = check(format!("http://127.0.0.1:{port}"), uri, users, quota);
     local_etcd::start_and_check(etcd, data, port, uri, check).await
 }
 
-async fn check(url: String, uri: &str, users: Vec<Option<(String, String)>>, quota: u64) -> Result<(), Failure> {
+async fn check(
+    url: String,
+    uri: &str,
+    users: Vec<Option<(String, String)>>,
+    quota: u64,
+) -> Result<(), Failure> {
     let failed = |failure| {
         Failure::Transient(format!("etcd starts on the data of {uri}, but fails a check: {failure}"))
     };

@@ -51,7 +51,13 @@ impl Etcdutl {
 
     /// Refuses data with authentication on if the operator has no password, and the data of a newer etcd, which this
     /// one cannot read. Returns whether authentication is on.
-    pub(crate) fn accepts(&self, file: &Path, uri: &str, has_login: bool, in_place: bool) -> Result<bool, Failure> {
+    pub(crate) fn accepts(
+        &self,
+        file: &Path,
+        uri: &str,
+        has_login: bool,
+        in_place: bool,
+    ) -> Result<bool, Failure> {
         let read = |bucket: &[u8], key: &[u8]| {
             let value = fs::File::open(file).and_then(|file| bolt::value(&file, bucket, key));
             value.map_err(|error| failure("read", file, &error))
@@ -86,7 +92,14 @@ impl Etcdutl {
     }
 
     /// Makes `stage` the member's data directory. `least` is the lowest revision that the data of a restore in place may have.
-    pub(crate) async fn rebuild(&self, file: &Path, has_hash: bool, stage: &Path, member: &Member, least: Option<u64>) -> Result<(), Failure> {
+    pub(crate) async fn rebuild(
+        &self,
+        file: &Path,
+        has_hash: bool,
+        stage: &Path,
+        member: &Member,
+        least: Option<u64>,
+    ) -> Result<(), Failure> {
         let Member { name, initial_cluster, token, peer_urls, data_dir: _ } = member;
         let mut arguments = vec![
             "snapshot".to_owned(),

@@ -33,7 +33,10 @@ fn keep_older(fault: &str) -> Failure {
     Failure::Transient(format!("{fault}, so no older one is deleted before there is another"))
 }
 
-async fn find_fault(settings: &Settings, Newest { file, uid, bytes }: &Newest) -> Result<Option<String>, Failure> {
+async fn find_fault(
+    settings: &Settings,
+    Newest { file, uid, bytes }: &Newest,
+) -> Result<Option<String>, Failure> {
     let newest = location::destination(settings, file).map_err(passing)?;
     let fault = match newest.find().await.map_err(passing)? {
         None => "is missing",

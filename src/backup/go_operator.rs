@@ -17,7 +17,8 @@ pub(crate) fn read_task(command: &str, environment: &Environment) -> Result<Task
         return Err(Failure::Transient(why.to_owned()));
     }
     let get = |name: &str| environment.get(name);
-    let need = |name: &str| get(name).ok_or_else(|| Failure::Permanent(format!("the variable {name} is not set")));
+    let need =
+        |name: &str| get(name).ok_or_else(|| Failure::Permanent(format!("the variable {name} is not set")));
     let is_true = |name: &str| get(name).is_some_and(|value| value == "true");
     // A restore does not name the kind.
     let store = match (get("SNAPSHOT_DEST_KIND").as_deref(), get("S3_BUCKET")) {
@@ -49,7 +50,8 @@ pub(crate) fn read_task(command: &str, environment: &Environment) -> Result<Task
             token: need("ETCD_INITIAL_CLUSTER_TOKEN")?,
             peer_urls: need("ETCD_PEER_URLS")?,
         };
-        let source = Source { store, target: None, private_keys: None, allow_missing_hash: false, client_tls: None };
+        let source =
+            Source { store, target: None, private_keys: None, allow_missing_hash: false, client_tls: None };
         return Ok(Task::Restore(Restore { source, member, in_place: None, replaces: None }));
     }
     let identity = get("ETCD_TLS_CERT_PATH").map(Into::into).zip(get("ETCD_TLS_KEY_PATH").map(Into::into));

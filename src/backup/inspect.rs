@@ -30,7 +30,11 @@ pub struct Inspected {
 ///
 /// # Errors
 /// If the file cannot be read or decrypted, or a restore would refuse it.
-pub async fn inspect(path: &Path, private_keys: Option<PrivateKeys>, advance: fn(u64, u64)) -> Result<Inspected, Failure> {
+pub async fn inspect(
+    path: &Path,
+    private_keys: Option<PrivateKeys>,
+    advance: fn(u64, u64),
+) -> Result<Inspected, Failure> {
     let file: Arc<dyn Location> = Arc::new(File::at(path));
     inspect_stored(&file, &Settings { private_keys, ..Settings::of_directory(path) }, None, advance).await
 }

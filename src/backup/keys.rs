@@ -4,7 +4,10 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 use age::{DecryptError, Decryptor, Encryptor, Identity, Recipient};
 
-use crate::{failure::Failure, settings::{PrivateKeys, Settings}};
+use crate::{
+    failure::Failure,
+    settings::{PrivateKeys, Settings},
+};
 
 /// The first bytes of an encrypted file.
 pub(crate) const MAGIC: &[u8] = b"age-encryption.org/";

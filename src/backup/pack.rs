@@ -26,7 +26,10 @@ impl Packer {
         Self::begin_at(packing, zstd::DEFAULT_COMPRESSION_LEVEL)
     }
 
-    pub(crate) fn begin_at(Packing { compressed, recipients }: &Packing, level: i32) -> Result<Self, Failure> {
+    pub(crate) fn begin_at(
+        Packing { compressed, recipients }: &Packing,
+        level: i32,
+    ) -> Result<Self, Failure> {
         let packed = Buffer::default();
         let encrypted = match recipients {
             Some(recipients) => {

@@ -39,13 +39,17 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `command` is etcd with `--force-new-cluster`, listening on loopback only.
-pub(crate) async fn raise(RaiseRevision { cluster_id }: RaiseRevision, command: &[String]) -> Result<Outcome, Error> {
+pub(crate) async fn raise(
+    RaiseRevision { cluster_id }: RaiseRevision,
+    command: &[String],
+) -> Result<Outcome, Error> {
     let flag = |name: &str| command.iter().rev().find_map(|word| word.strip_prefix(name));
     let port = flag("--listen-metrics-urls=").and_then(|url| url.rsplit(':').next()?.parse::<u16>().ok());
     let (Some(data), Some(port)) = (flag("--data-dir="), port) else {
         return Err(Failure::Permanent(
             "etcd's command lacks --data-dir or --listen-metrics-urls".to_owned(),
-        ).into());
+        )
+        .into());
     };
     let member = PathBuf::from(data).join("member");
     let database = member.join("snap/db");

@@ -32,14 +32,21 @@ use crate::{connection::Connection, environment::Environment, failure::Failure, 
 const FLUSH: Duration = Duration::from_secs(8);
 
 /// Records until `terminated` completes.
-pub(crate) async fn record(task: Record, environment: &Environment, terminated: impl Future<Output = ()>) -> Result<String, Failure> {
-    let Record { etcd, origin, store, recipients, credentials, timeline, interval_seconds, spool, port } = task;
+pub(crate) async fn record(
+    task: Record,
+    environment: &Environment,
+    terminated: impl Future<Output = ()>,
+) -> Result<String, Failure> {
+    let Record { etcd, origin, store, recipients, credentials, timeline, interval_seconds, spool, port } =
+        task;
     let Origin { cluster, recovery, client_tls, has_auth, created_at: _ } = origin;
-    let (interval, packing) = (Duration::from_secs(interval_seconds), Packing { compressed: true, recipients });
+    let (interval, packing) =
+        (Duration::from_secs(interval_seconds), Packing { compressed: true, recipients });
     let config = Config { cluster, timeline, recovery, interval, packing, client_tls, auth: has_auth };
     // A bad key is named now, and not at the first write.
     Packer::begin(&config.packing)?;
-    let (spool, report, connection) = (Spool::open(spool)?, Report::new(interval), Connection::new(etcd, environment));
+    let (spool, report, connection) =
+        (Spool::open(spool)?, Report::new(interval), Connection::new(etcd, environment));
     let listener = report::listen(&environment.get(variables::POD_IP).unwrap_or_default(), port).await?;
     let store = Store {
         destination: Destination::open(store, credentials, environment).await?,

@@ -40,7 +40,8 @@ pub(crate) fn install(environment: &Environment) -> Result<String, Failure> {
 /// Restores the source, unless the volume has a member's data already.
 pub(crate) async fn restore(task: Restore, environment: &Environment) -> Result<Restored, Failure> {
     let Restore { source, member, in_place, replaces } = task;
-    let settings = Settings::of_source(&source, environment, replaces.as_ref().map(|it| it.cluster_id.clone()));
+    let settings =
+        Settings::of_source(&source, environment, replaces.as_ref().map(|it| it.cluster_id.clone()));
     let has_login = environment.get(variables::USERNAME).is_some();
     let data = member.data_dir.join("member");
     let had_data = exists(&data)?;
@@ -49,7 +50,8 @@ pub(crate) async fn restore(task: Restore, environment: &Environment) -> Result<
         let Some(Target { point, allow_empty, cluster: _ }) = source.target else {
             return fetch_source(&settings, file).await.map(|(fetched, _)| Some(fetched));
         };
-        let catalog = Catalog::for_restore(location::folder(&settings).await.map_err(passing)?, &settings).await?;
+        let catalog =
+            Catalog::for_restore(location::folder(&settings).await.map_err(passing)?, &settings).await?;
         if catalog.anything.is_none() && allow_empty && in_place.is_none() {
             return Ok(None);
         }
@@ -62,16 +64,24 @@ pub(crate) async fn restore(task: Restore, environment: &Environment) -> Result<
         None if had_data => format!("{} exists, so nothing is restored", data.display()),
         None => "the folder has no backup, so the cluster starts empty".to_owned(),
     };
-    let database_bytes = if exists(&data)? { fs::metadata(data.join("snap/db")).map(|file| file.len()).ok() } else { Some(0) };
+    let database_bytes =
+        if exists(&data)? { fs::metadata(data.join("snap/db")).map(|file| file.len()).ok() } else { Some(0) };
     Ok(Restored { message, database_bytes, has_older_users })
 }
 
 /// Writes the state at `point` to `file`.
-async fn write_point(mut catalog: Catalog, point: Point, replaces: Option<Replaced>, settings: &Settings, file: &Path) -> Result<Fetched, Failure> {
+async fn write_point(
+    mut catalog: Catalog,
+    point: Point,
+    replaces: Option<Replaced>,
+    settings: &Settings,
+    file: &Path,
+) -> Result<Fetched, Failure> {
     let mut remark = None;
     if let Some(Replaced { cluster_id, requested_at }) = replaces.filter(|_| point == Point::Latest) {
         // The status has whole seconds.
-        let requested = requested_at.map_or_else(time::now, |at| time::from_date(at) + Duration::from_secs(1));
+        let requested =
+            requested_at.map_or_else(time::now, |at| time::from_date(at) + Duration::from_secs(1));
         remark = catalog.rewind(requested, cluster_id.parse().ok()).await?;
     }
     let mut fetched = export::write_target(catalog, export::target_of(point), settings, file).await?;
@@ -91,7 +101,10 @@ pub(crate) struct Volume<'a> {
 impl Volume<'_> {
     /// Restores the snapshot that `obtain` writes to a file, and returns where that is from. None if there is nothing to
     /// restore, or the volume has a member's data already.
-    pub(crate) async fn fill(&self, obtain: impl AsyncFnOnce(&Path) -> Result<Option<Fetched>, Failure>) -> Result<Option<Fetched>, Failure> {
+    pub(crate) async fn fill(
+        &self,
+        obtain: impl AsyncFnOnce(&Path) -> Result<Option<Fetched>, Failure>,
+    ) -> Result<Option<Fetched>, Failure> {
         let data = &self.member.data_dir;
         let (member, file, stage) = (data.join("member"), data.join(".snapshot.db"), data.join(".restore"));
         let clean = || [&file, &export::scratch(&file), &stage].into_iter().try_for_each(|path| remove(path));
@@ -106,7 +119,8 @@ impl Volume<'_> {
             self.stage(&etcdutl, &mut fetched, &file, &stage).await?;
             // Otherwise it would be written to disk too.
             remove(&file)?;
-            publish(&stage, &member).map_err(|error| failure("move the restored data to", &member, &error))?;
+            publish(&stage, &member)
+                .map_err(|error| failure("move the restored data to", &member, &error))?;
             Ok(Some(fetched))
         };
         let restored = restored.await;
@@ -116,9 +130,16 @@ impl Volume<'_> {
     }
 
     /// Makes `stage` a data directory with the checked data of `file`.
-    async fn stage(&self, etcdutl: &Etcdutl, fetched: &mut Fetched, file: &Path, stage: &Path) -> Result<(), Failure> {
+    async fn stage(
+        &self,
+        etcdutl: &Etcdutl,
+        fetched: &mut Fetched,
+        file: &Path,
+        stage: &Path,
+    ) -> Result<(), Failure> {
         let Self { member, in_place, has_login, environment } = *self;
-        let (source, has_hash, etcd) = (fetched.source.clone(), fetched.has_hash, LocalEtcd::new(&member.name, environment));
+        let (source, has_hash, etcd) =
+            (fetched.source.clone(), fetched.has_hash, LocalEtcd::new(&member.name, environment));
         if !has_hash {
             fetched.check().await?;
             etcdutl.check(file, &source).await?;

@@ -24,9 +24,14 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(25 * 60);
 
 /// Stores the file of an EtcdSnapshot. Aborts the upload when `terminated` completes.
-pub(crate) async fn save(task: Snapshot, environment: &Environment, terminated: impl Future<Output = ()>) -> Result<Artifact, Error> {
+pub(crate) async fn save(
+    task: Snapshot,
+    environment: &Environment,
+    terminated: impl Future<Output = ()>,
+) -> Result<Artifact, Error> {
     let Snapshot { etcd, origin, content, store, packing, name, uid } = task;
-    let (settings, is_base) = (Settings::new(store, environment.clone()), matches!(content, Content::Base { .. }));
+    let (settings, is_base) =
+        (Settings::new(store, environment.clone()), matches!(content, Content::Base { .. }));
     let destination = Destination::open(settings, &name, uid, packing, is_base)?;
     let connection = Connection::new(etcd, environment);
     if let Content::Prefix(prefix) = content {
@@ -73,7 +78,10 @@ pub(crate) async fn save(task: Snapshot, environment: &Environment, terminated: 
 }
 
 /// What a continuous backup needs to know of its snapshots: the revision of the users, and etcd's hash for a sample restore.
-async fn for_continuous(access: &ClusterAccess, content: &Content) -> Result<(Option<u64>, Option<HashKv>), EtcdFailure> {
+async fn for_continuous(
+    access: &ClusterAccess,
+    content: &Content,
+) -> Result<(Option<u64>, Option<HashKv>), EtcdFailure> {
     let Content::Base { has_hash } = content else { return Ok((None, None)) };
     let history = access.history().await?;
     // The snapshot matters more than either. Under an alarm, etcd may refuse them.
@@ -99,7 +107,11 @@ async fn copy(database: &mut Database, upload: &mut Upload<'_>) -> Result<(u64, 
 }
 
 /// Verifies a file that an earlier attempt stored before its result was lost.
-async fn read_back(destination: &Destination, connection: &Connection, expected: Option<String>) -> Result<Artifact, Failure> {
+async fn read_back(
+    destination: &Destination,
+    connection: &Connection,
+    expected: Option<String>,
+) -> Result<Artifact, Failure> {
     let (mut check, mut chunks) = (IntegrityCheck::default(), destination.location.read(0).await?);
     while let Some(chunk) = chunks.next().await {
         check.update(&chunk?);

@@ -13,9 +13,9 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_etcd::{Event, KeyValue};
+use etcd_operator_task::ClientTlsMode;
 use prost::Message as _;
 use ring::digest::{SHA256, digest};
-use etcd_operator_task::ClientTlsMode;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -283,14 +283,16 @@ mod tests {
             bytes: body.len() as u64,
             ..Default::default()
         };
-        let mut packer = Packer::begin(&etcd_operator_task::Packing { compressed: true, recipients: None }).unwrap();
+        let mut packer =
+            Packer::begin(&etcd_operator_task::Packing { compressed: true, recipients: None }).unwrap();
         packer.write(&body).unwrap();
         let file = encode(&header, &packer.finish().unwrap()).0;
         (header, body, file)
     }
 
     fn read(file: Vec<u8>) -> Result<Vec<(i64, u64)>, String> {
-        let (changes, _) = Segment::parse(&file.into())?.open(&Identities::read(&Settings::of_directory("")))?;
+        let (changes, _) =
+            Segment::parse(&file.into())?.open(&Identities::read(&Settings::of_directory("")))?;
         Ok(changes.iter().map(|change| (change.pair.mod_revision, change.sub)).collect())
     }
 

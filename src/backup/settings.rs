@@ -53,7 +53,14 @@ impl Settings {
         {
             s3.trust = Trust::Cas(String::from_utf8_lossy(&bundle).into_owned());
         }
-        Self { store, environment, private_keys: None, cluster: None, allow_missing_hash: false, destination: None }
+        Self {
+            store,
+            environment,
+            private_keys: None,
+            cluster: None,
+            allow_missing_hash: false,
+            destination: None,
+        }
     }
 
     /// For a directory of this machine.

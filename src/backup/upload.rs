@@ -37,9 +37,16 @@ pub(crate) enum Earlier {
 
 impl Destination {
     /// `is_base` is whether a continuous backup begins at this snapshot.
-    pub(crate) fn open(settings: Settings, name: &str, uid: String, packing: Packing, is_base: bool) -> Result<Self, Failure> {
+    pub(crate) fn open(
+        settings: Settings,
+        name: &str,
+        uid: String,
+        packing: Packing,
+        is_base: bool,
+    ) -> Result<Self, Failure> {
         let file = file_name(name, packing.compressed, packing.recipients.is_some());
-        let (location, needs_entry) = (location::destination(&settings, &file)?, is_base || packing != Packing::default());
+        let (location, needs_entry) =
+            (location::destination(&settings, &file)?, is_base || packing != Packing::default());
         Ok(Self { location, settings, file, uid, packing, needs_entry })
     }
 
@@ -72,8 +79,10 @@ impl Destination {
 
     /// Begins to store about `size` bytes, which have just been read from the cluster.
     pub(crate) async fn begin(&self, origin: Option<Origin>, size: u64) -> Result<Upload<'_>, Failure> {
-        let (recipients, environment) = (self.packing.recipients.clone().unwrap_or_default(), &self.settings.environment);
-        let (mut entry, packer) = (Entry::new(self.uid.clone(), None, recipients), Packer::begin(&self.packing)?);
+        let (recipients, environment) =
+            (self.packing.recipients.clone().unwrap_or_default(), &self.settings.environment);
+        let (mut entry, packer) =
+            (Entry::new(self.uid.clone(), None, recipients), Packer::begin(&self.packing)?);
         if let Some(Origin { cluster, created_at, recovery, client_tls, has_auth }) = origin {
             (entry.cluster, entry.cluster_created_at, entry.recovery) = (Some(cluster), created_at, recovery);
             (entry.client_tls, entry.auth) = (Some(client_tls), has_auth);
@@ -114,7 +123,8 @@ impl Upload<'_> {
             entry.artifact = Artifact {
                 uri: destination.location.uri(),
                 size_bytes: stored + rest.len() as u64,
-                unpacked_bytes: Some(written.size_bytes).filter(|_| destination.packing != Packing::default()),
+                unpacked_bytes: Some(written.size_bytes)
+                    .filter(|_| destination.packing != Packing::default()),
                 ..written
             };
             sink.write(rest).await?;
@@ -122,7 +132,9 @@ impl Upload<'_> {
             if destination.location.find().await?.is_some() {
                 return Err(location::created_meanwhile(&entry.artifact.uri));
             }
-            let listed = async { entry.write(&*location::folder(&destination.settings).await?, &destination.file).await };
+            let listed = async {
+                entry.write(&*location::folder(&destination.settings).await?, &destination.file).await
+            };
             match listed.await {
                 Err(failure) if !destination.needs_entry => {
                     let _ =

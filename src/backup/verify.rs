@@ -28,7 +28,8 @@ pub(crate) async fn verify(task: Verify, environment: &Environment) -> Result<St
     let Verify { store, file, checksum, previous_file, private_keys, member, port } = task;
     let private_keys = private_keys.as_ref().map(PrivateKeys::read);
     let settings = Settings { private_keys, ..Settings::new(store, environment.clone()) };
-    let (location, scratch) = (location::destination(&settings, &file)?, Scratch { member, port, environment });
+    let (location, scratch) =
+        (location::destination(&settings, &file)?, Scratch { member, port, environment });
     let uri = scratch.run(async |path| fetch(&location, &settings, checksum.as_deref(), path).await).await?;
     let verified = format!("{uri} is verified: etcd runs on its data");
     let Some(previous) = previous_file else { return Ok(verified) };
@@ -44,21 +45,30 @@ struct Scratch<'a> {
 
 impl Scratch<'_> {
     /// Starts etcd on what `obtain` writes, and returns where that is from.
-    async fn run(&self, obtain: impl AsyncFnOnce(&Path) -> Result<Fetched, Failure>) -> Result<String, Failure> {
+    async fn run(
+        &self,
+        obtain: impl AsyncFnOnce(&Path) -> Result<Fetched, Failure>,
+    ) -> Result<String, Failure> {
         let Self { member, port, environment } = self;
         // Left by the check before, or by an earlier attempt.
         remove(&member.data_dir.join("member"))?;
         // With a login, a restore accepts data with authentication on. Nothing logs in here.
         let volume = Volume { member, in_place: None, has_login: true, environment };
         let restored = volume.fill(async |path| obtain(path).await.map(Some)).await?;
-        let (source, etcd) = (restored.map(|it| it.source).unwrap_or_default(), LocalEtcd::new(&member.name, environment));
+        let (source, etcd) =
+            (restored.map(|it| it.source).unwrap_or_default(), LocalEtcd::new(&member.name, environment));
         local_etcd::start_and_check(&etcd, &member.data_dir, *port, &source, async { Ok(()) }).await?;
         Ok(source)
     }
 }
 
 /// Restores the revision of the snapshot `file` from the snapshot `previous`.
-async fn segments(scratch: &Scratch<'_>, settings: &Settings, previous: &str, file: &str) -> Result<String, Failure> {
+async fn segments(
+    scratch: &Scratch<'_>,
+    settings: &Settings,
+    previous: &str,
+    file: &str,
+) -> Result<String, Failure> {
     for _ in 0..WAIT.0 {
         let catalog = Catalog::for_restore(location::folder(settings).await?, settings).await?;
         let find = |name: &str| {

@@ -27,11 +27,9 @@ pub mod reconcile;
 pub mod status;
 pub mod topics;
 
-pub use evidence::{
-    endpoint, health, lost, lost_node, running, state::set_member_states, volume,
-};
+pub use evidence::{endpoint, health, lost, lost_node, running, state::set_member_states, volume};
 pub use facts::{
-    accounts, api, backoff, certificates, clients, condition, disk, etcd, exit, former, history, ids, jwt, links,
-    login, no_proxy, nodes, observed, patches, reason, record, revision, scheduler, situation, spec, stage,
-    starts, state, termination_message, time, version, view, wal, window,
+    accounts, api, backoff, certificates, clients, condition, disk, etcd, exit, former, history, ids, jwt,
+    links, login, no_proxy, nodes, observed, patches, reason, record, revision, scheduler, situation, spec,
+    stage, starts, state, termination_message, time, version, view, wal, window,
 };

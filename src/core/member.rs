@@ -105,7 +105,8 @@ fn halted(s: &MemberSituation) -> Option<MemberDecision> {
 /// Whether the cluster is halted, and this member certainly belongs to it.
 fn is_kept(s: &MemberSituation) -> bool {
     let known = s.recovery.is_none() && s.is_formed() && s.facts.member.stays() && s.facts.member.had_data();
-    known && matches!(s.owner, Owner::Present { halt_reason: Some(reason), .. } if reason.is(Class::ReplacesPods))
+    known
+        && matches!(s.owner, Owner::Present { halt_reason: Some(reason), .. } if reason.is(Class::ReplacesPods))
 }
 
 /// Whether the status still says Ready though there is no Pod, and no new Pod follows. Nothing else would correct the

@@ -132,7 +132,8 @@ impl History {
     /// # Errors
     /// If the member does not answer, or has no leader.
     pub async fn watch(&self, revision: i64, largest: usize) -> Result<Watch, EtcdFailure> {
-        let requests = stream::iter([WatchRequest::for_all_keys(revision, Vec::new())]).chain(stream::pending());
+        let requests =
+            stream::iter([WatchRequest::for_all_keys(revision, Vec::new())]).chain(stream::pending());
         let mut request = tonic::Request::new(requests);
         // A member that is cut off would otherwise stay silent.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));

@@ -32,7 +32,9 @@ struct WatchCreateRequest {
 impl WatchRequest {
     /// With a `start_revision` of 0, the watch begins with the next write.
     pub(crate) fn for_all_keys(start_revision: i64, filters: Vec<i32>) -> Self {
-        Self { create: Some(WatchCreateRequest { key: vec![0], range_end: vec![0], start_revision, filters }) }
+        Self {
+            create: Some(WatchCreateRequest { key: vec![0], range_end: vec![0], start_revision, filters }),
+        }
     }
 }
 

@@ -264,8 +264,11 @@ impl Inner {
                     return failure(409, "Conflict", "resourceVersion");
                 }
                 if seen.query.contains("dryRun=All") {
-                    let admitted = self.admission.as_mut().map(|admit| admit(&path, Some(&current), &mut next));
-                    return admitted.and_then(Result::err).map_or((200, next), |why| failure(422, "Invalid", &why));
+                    let admitted =
+                        self.admission.as_mut().map(|admit| admit(&path, Some(&current), &mut next));
+                    return admitted
+                        .and_then(Result::err)
+                        .map_or((200, next), |why| failure(422, "Invalid", &why));
                 }
                 self.store(&path, next)
             }

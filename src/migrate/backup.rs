@@ -2,9 +2,7 @@
 
 use std::{io::Write, path::Path, time::Duration};
 
-use etcd_operator_api::{
-    EtcdCluster, EtcdClusterStatus, EtcdSnapshot, EtcdSnapshotSpec, SnapshotLocation,
-};
+use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdSnapshot, EtcdSnapshotSpec, SnapshotLocation};
 use etcd_operator_kubectl::Failure;
 use etcd_operator_kubernetes::resources::{edit_task, snapshot_pod};
 use etcd_operator_task::{Error, Outcome, Task};
@@ -108,7 +106,8 @@ async fn with_agent(
     });
     let mut pod =
         snapshot_pod(&snapshot, &cluster, &[], &image).map_err(|e| Failure::Refused(e.to_string()))?;
-    let scheme = if cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some()) { "https" } else { "http" };
+    let scheme =
+        if cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some()) { "https" } else { "http" };
     edit_task(&mut pod, |task| {
         if let Task::Snapshot(snapshot) = task {
             snapshot.etcd.endpoints = vec![format!("{scheme}://{service}.{namespace}.svc:2379")];
@@ -178,7 +177,9 @@ async fn wait(api: &Api, namespace: &str, name: &str) -> Result<String, Failure>
         let is_late = began.elapsed() > Duration::from_secs(120);
         match end.as_deref().and_then(Outcome::read) {
             Some(Outcome::Stored(artifact)) => return Ok(artifact.uri),
-            Some(Outcome::Failed(Error { cause, message })) if cause.is_final() || is_late => return refused(message),
+            Some(Outcome::Failed(Error { cause, message })) if cause.is_final() || is_late => {
+                return refused(message);
+            }
             _ => sleep(POLL_INTERVAL).await,
         }
     }
@@ -230,7 +231,11 @@ mod tests {
         let (saved, pod) =
             tokio::join!(with_agent(&api, &options, &location, "tenant-db-migration-1", all), agent);
         assert_eq!(saved.unwrap(), "file:///snapshot/data/a.db");
-        let task = pod["spec"]["containers"][0]["env"].as_array().unwrap().iter().find(|it| it["name"] == "AGENT_TASK");
+        let task = pod["spec"]["containers"][0]["env"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["name"] == "AGENT_TASK");
         let task: Value = serde_json::from_str(task.unwrap()["value"].as_str().unwrap()).unwrap();
         let etcd = json!({"endpoints": ["http://db.tenant.svc:2379"], "cluster_id": "00000000000000c1", "tls": null});
         assert_eq!(task["Snapshot"]["etcd"], etcd);

@@ -154,8 +154,14 @@ impl Verifier {
             .and_then(|found| {
                 usable_chains(found, |chain| chain.problem(serving).or_else(|| chain.problem_at(now)))
             })
-            .map_err(|why| untrusted(self.hidden.iter().fold(why, |why, hidden| format!("{why}. {hidden}"))))?;
-        if leaf.covers(host) { Ok(()) } else { Err(untrusted(format!("the certificate is not valid for {host}"))) }
+            .map_err(|why| {
+                untrusted(self.hidden.iter().fold(why, |why, hidden| format!("{why}. {hidden}")))
+            })?;
+        if leaf.covers(host) {
+            Ok(())
+        } else {
+            Err(untrusted(format!("the certificate is not valid for {host}")))
+        }
     }
 }
 

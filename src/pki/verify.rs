@@ -207,11 +207,14 @@ impl Leaf {
     }
 
     fn chains<'a>(&'a self, roots: &[&'a Certificate]) -> Result<Vec<Chain<'a>>, String> {
-        usable_chains(chains(&self.certificate, &self.intermediates, roots).map_err(|none| none.why)?, |chain| {
-            let apart =
-                || "the certificate and its intermediate CAs are never valid at the same time".to_owned();
-            chain.problem(self.purpose).or_else(|| chain.valid().is_empty().then(apart))
-        })
+        usable_chains(
+            chains(&self.certificate, &self.intermediates, roots).map_err(|none| none.why)?,
+            |chain| {
+                let apart =
+                    || "the certificate and its intermediate CAs are never valid at the same time".to_owned();
+                chain.problem(self.purpose).or_else(|| chain.valid().is_empty().then(apart))
+            },
+        )
     }
 }
 

@@ -12,8 +12,8 @@ pub mod variables;
 
 pub use cluster::{ClientTlsMode, Etcd, Limits, Member, Origin, Tls};
 pub use commands::{
-    Content, Delete, ExistingKeys, Find, InPlace, KeepFrom, MountedCredentials, Newest, RUN, RaiseRevision, Record,
-    Replaced, Restore, RestorePrefix, Snapshot, Task, Verify,
+    Content, Delete, ExistingKeys, Find, InPlace, KeepFrom, MountedCredentials, Newest, RUN, RaiseRevision,
+    Record, Replaced, Restore, RestorePrefix, Snapshot, Task, Verify,
 };
 pub use outcome::{Artifact, Cause, Changes, Error, Outcome, Restored};
 pub use recorder::{Listing, RecorderReport, Window};

@@ -65,7 +65,11 @@ pub(super) fn status(platform: &Platform, pod: &Value, target: Option<(&Value, &
                 "started": runs, "restartCount": failures, "state": state, "lastState": {"terminated": last}}]})
     };
     let exits = |outcome: Outcome| {
-        status("Succeeded", json!({"terminated": {"exitCode": 0, "message": json!(outcome).to_string()}}), *failures)
+        status(
+            "Succeeded",
+            json!({"terminated": {"exitCode": 0, "message": json!(outcome).to_string()}}),
+            *failures,
+        )
     };
     if pod["status"]["phase"] == "Succeeded" {
         return Some(pod["status"].clone());

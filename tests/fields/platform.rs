@@ -112,7 +112,11 @@ impl Platform {
         }
         tokio::spawn(run_controllers(api.clone()));
         let server = api.server.clone();
-        Controllers::start(server, world.clone(), Arc::new(Self { api, world, attempts: Attempts::default() }))
+        Controllers::start(
+            server,
+            world.clone(),
+            Arc::new(Self { api, world, attempts: Attempts::default() }),
+        )
     }
 
     /// How a bad value in the Pod or in its PVC makes the Pod fail.

@@ -9,8 +9,9 @@ use std::{
 };
 
 use etcd_operator_task::{
-    Cause, ClientTlsMode, Content, Delete, Etcd, InPlace, Member, MountedKeys, Newest, Origin, Outcome, Packing,
-    Point, RUN, Record, Replaced, Restore, S3, Snapshot, Source, Store, Target, Task, Trust, Volume, variables,
+    Cause, ClientTlsMode, Content, Delete, Etcd, InPlace, Member, MountedKeys, Newest, Origin, Outcome,
+    Packing, Point, RUN, Record, Replaced, Restore, S3, Snapshot, Source, Store, Target, Task, Trust, Volume,
+    variables,
 };
 
 /// An empty folder that is gone when this is dropped.
@@ -104,7 +105,9 @@ impl Place {
     }
 
     pub fn with_all(&self, variables: &[(&'static str, &str)]) -> Self {
-        self.edit(|place| place.variables.extend(variables.iter().map(|(name, value)| (*name, (*value).into()))))
+        self.edit(|place| {
+            place.variables.extend(variables.iter().map(|(name, value)| (*name, (*value).into())))
+        })
     }
 
     /// Another folder or file in the same store.
@@ -129,7 +132,10 @@ impl Place {
 
     /// With this file or folder as the Secret `keys`.
     pub fn with_keys(&self, path: impl Into<PathBuf>) -> Self {
-        Self { private_keys: Some(MountedKeys { secret: "keys".into(), folder: path.into() }), ..self.clone() }
+        Self {
+            private_keys: Some(MountedKeys { secret: "keys".into(), folder: path.into() }),
+            ..self.clone()
+        }
     }
 
     /// For a restore into a cluster with this client TLS.
@@ -196,7 +202,8 @@ impl Place {
 
     /// Of what the EtcdSnapshot `uid` stored under `name`, if the plain snapshot `newest` is there. An empty one need not be.
     pub fn deletion(&self, name: &str, uid: &str, newest: &str) -> Delete {
-        let newest = (!newest.is_empty()).then(|| Newest { file: format!("{newest}.db"), uid: None, bytes: None });
+        let newest =
+            (!newest.is_empty()).then(|| Newest { file: format!("{newest}.db"), uid: None, bytes: None });
         Delete { store: self.store.clone(), file: self.file(name), uid: uid.into(), newest, keep_from: None }
     }
 
@@ -205,7 +212,11 @@ impl Place {
         // LIMIT is the size in KiB at which a file is full. UNDER is a command that runs the agent.
         let limited = r#"trap '' XFSZ; ulimit -f ${LIMIT:-unlimited}; eval exec "$UNDER" '"$0" "$@"'"#;
         let mut agent = Command::new("/bin/bash");
-        agent.args(["-c", limited]).arg(crate::program("etcd-operator-agent")).arg(command).stdin(Stdio::null());
+        agent
+            .args(["-c", limited])
+            .arg(crate::program("etcd-operator-agent"))
+            .arg(command)
+            .stdin(Stdio::null());
         agent.env_clear().env(TERMINATION_LOG, "/dev/null").envs(self.variables.iter().cloned());
         agent
     }

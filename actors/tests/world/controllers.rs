@@ -105,7 +105,8 @@ impl Controllers {
     fn release_volume(&self, namespace: &str, claim: &str) {
         let path = Kind::Pvc.path(namespace, claim);
         let Some(pvc) = self.api.get(&path).filter(|pvc| pvc.is_deleting()) else { return };
-        let uses_it = |object: &Arc<Value>| claim_of(object) == Some(claim) && object.namespace() == namespace;
+        let uses_it =
+            |object: &Arc<Value>| claim_of(object) == Some(claim) && object.namespace() == namespace;
         let is_used = self.api.storage().objects.values().any(uses_it);
         if !is_used {
             self.hooks.before_release(&pvc);

@@ -66,7 +66,9 @@ pub(crate) fn items(value: &Value) -> &[Value] {
 
 /// The name of the PVC that a Pod mounts.
 pub(crate) fn claim_of(pod: &Value) -> Option<&str> {
-    items(&pod["spec"]["volumes"]).iter().find_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
+    items(&pod["spec"]["volumes"])
+        .iter()
+        .find_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }
 
 /// Fields of an object as the API server stores it.

@@ -135,9 +135,13 @@ impl Catalog {
                 plan.bases.retain(|found| found.time <= time);
                 Ok(plan)
             }
-            (Some(Backup::Recorded(at)), Target::Revision(revision)) => Ok(self.through(&runs[at], revision, None)),
+            (Some(Backup::Recorded(at)), Target::Revision(revision)) => {
+                Ok(self.through(&runs[at], revision, None))
+            }
             (_, Target::Time(time)) => Err(self.outside(target, &show(time), Some(time))),
-            (_, Target::Revision(revision)) => Err(self.outside(target, &format!("revision {revision}"), None)),
+            (_, Target::Revision(revision)) => {
+                Err(self.outside(target, &format!("revision {revision}"), None))
+            }
         }
     }
 

@@ -139,7 +139,8 @@ mod tests {
     #[test]
     fn data_is_refused_only_where_it_is_known_to_lose_its_protection() {
         use ClientTlsMode::{Mutual, None as Plain, Server};
-        let into = |tls, has_login, id: &str| Some(Clients { tls, has_login, cluster_id: Some(id.to_owned()) });
+        let into =
+            |tls, has_login, id: &str| Some(Clients { tls, has_login, cluster_id: Some(id.to_owned()) });
         for (row, (had, destination, is_allowed)) in [
             (Some(Mutual), into(Plain, false, "bb"), false),
             (Some(Server), into(Plain, true, "bb"), false),
@@ -150,9 +151,13 @@ mod tests {
             (Some(Mutual), None, true),
             (Some(Plain), into(Plain, false, "bb"), true),
             (None, into(Plain, false, "bb"), true),
-        ].into_iter().enumerate() {
+        ]
+        .into_iter()
+        .enumerate()
+        {
             let settings = Settings { destination, ..Settings::of_directory("") };
-            let protection = Protection { cluster_id: Some("aa".into()), client_tls: had, ..Protection::default() };
+            let protection =
+                Protection { cluster_id: Some("aa".into()), client_tls: had, ..Protection::default() };
             assert_eq!(protection.check("file", &settings).is_ok(), is_allowed, "row {row}");
         }
     }

@@ -10,7 +10,10 @@ use super::{
     client::{self, Connector, Service},
     objects::Objects,
 };
-use crate::{environment::{Environment, trim, trimmed}, failure::Failure};
+use crate::{
+    environment::{Environment, trim, trimmed},
+    failure::Failure,
+};
 
 const SERVICE: Service = Service {
     // Azure takes no hyphens here.

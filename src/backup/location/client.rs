@@ -18,8 +18,8 @@ use super::{
     proxy::Proxies,
 };
 use crate::{
-    failure::Failure,
     environment::{Environment, trim},
+    failure::Failure,
 };
 
 /// Includes the time to send one part.

@@ -9,7 +9,10 @@ use super::{
     client::{self, Connector, Service},
     objects::Objects,
 };
-use crate::{environment::{Environment, trim}, failure::Failure};
+use crate::{
+    environment::{Environment, trim},
+    failure::Failure,
+};
 
 const SERVICE: Service = Service {
     uid: "etcd-snapshot-uid",

@@ -137,7 +137,9 @@ pub(crate) fn created_meanwhile(file: impl Display) -> Failure {
 }
 
 /// The folder of a destination.
-pub(crate) async fn folder(Settings { store, environment, .. }: &Settings) -> Result<Arc<dyn Folder>, Failure> {
+pub(crate) async fn folder(
+    Settings { store, environment, .. }: &Settings,
+) -> Result<Arc<dyn Folder>, Failure> {
     Ok(match store {
         Store::S3(at) => Arc::new(s3::folder(at, environment).await?),
         Store::Azure(at) => Arc::new(azure::container(at, environment)?.below(trim(&at.key))?),
@@ -156,7 +158,10 @@ pub(crate) async fn folder_of_source(settings: &Settings) -> Result<(Arc<dyn Fol
 }
 
 /// The file of this name in a destination.
-pub(crate) fn destination(Settings { store, environment, .. }: &Settings, file: &str) -> Result<Arc<dyn Location>, Failure> {
+pub(crate) fn destination(
+    Settings { store, environment, .. }: &Settings,
+    file: &str,
+) -> Result<Arc<dyn Location>, Failure> {
     let below = |folder: &str| format!("{}/{file}", trim(folder));
     match store {
         Store::S3(at) => Ok(Arc::new(s3::destination(at, environment, file)?)),
@@ -169,7 +174,9 @@ pub(crate) fn destination(Settings { store, environment, .. }: &Settings, file: 
 /// The file that a source names.
 pub(crate) fn source(Settings { store, environment, .. }: &Settings) -> Result<Arc<dyn Location>, Failure> {
     if store.clone().path_mut().is_empty() {
-        return Err(Failure::Permanent("the source names no file. Give it a key or a path, or a target".to_owned()));
+        return Err(Failure::Permanent(
+            "the source names no file. Give it a key or a path, or a target".to_owned(),
+        ));
     }
     match store {
         Store::S3(at) => Ok(Arc::new(s3::source(at, environment)?)),

@@ -239,11 +239,11 @@ mod tests {
 
     use super::*;
     use crate::{
+        environment::Environment,
         location::{
             answers::Answers,
             client::{self, Connector, Service},
         },
-        environment::Environment,
     };
 
     /// An empty store that answers each conditional write with this status.

@@ -25,7 +25,10 @@ use super::{
     client::{self, Connector, Provider, Service},
     objects::Objects,
 };
-use crate::{environment::{Environment, trimmed}, failure::Failure};
+use crate::{
+    environment::{Environment, trimmed},
+    failure::Failure,
+};
 
 const SERVICE: Service = Service {
     // The Go operator uses the same key.
@@ -113,7 +116,9 @@ fn check_trust(trust: &Trust) -> Result<&Trust, Failure> {
     let why = match trust {
         // `Settings::new` has replaced a file that can be read.
         Trust::CaFile(_) => "does not exist",
-        Trust::Cas(text) if !text.contains("-----BEGIN CERTIFICATE-----") => "has no certificate in PEM. Save it as ASCII",
+        Trust::Cas(text) if !text.contains("-----BEGIN CERTIFICATE-----") => {
+            "has no certificate in PEM. Save it as ASCII"
+        }
         _ => return Ok(trust),
     };
     // The kubelet updates the file when the Secret is corrected.

@@ -12,11 +12,7 @@ use etcd_operator_core::{
 use etcd_operator_etcd::Keys;
 use etcd_operator_task::ExistingKeys;
 
-use super::{
-    etcd_failure,
-    record::Start,
-    request::Request,
-};
+use super::{etcd_failure, record::Start, request::Request};
 use crate::{
     failure::Failure,
     object::{Pair, RECORDS},

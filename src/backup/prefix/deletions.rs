@@ -22,8 +22,11 @@ pub(super) async fn find(
     mut visit: impl FnMut(&[u8]),
 ) -> Result<bool, Failure> {
     let settings = Settings { cluster: Some(cluster.to_string()), ..settings.clone() };
-    let query =
-        Query { prefix: prefix.as_str().into(), since: Target::Revision(after + 1), until: Target::Revision(until) };
+    let query = Query {
+        prefix: prefix.as_str().into(),
+        since: Target::Revision(after + 1),
+        until: Target::Revision(until),
+    };
     let deadline = Instant::now() + STORED_WITHIN;
     let history = loop {
         let mut history = match History::open(&settings, query.clone()).await {

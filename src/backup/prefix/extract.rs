@@ -100,7 +100,12 @@ impl Spool {
 
 impl Extract {
     /// Nothing of a damaged backup is returned. The folder `scratch` holds the unpacked snapshot meanwhile.
-    pub(super) async fn take(source: Source, settings: &Settings, prefix: &str, scratch: &Path) -> Result<Self, Failure> {
+    pub(super) async fn take(
+        source: Source,
+        settings: &Settings,
+        prefix: &str,
+        scratch: &Path,
+    ) -> Result<Self, Failure> {
         let (path, database) = (scratch.join("keys"), scratch.join("snapshot.db"));
         [&database, &export::scratch(&database)].into_iter().try_for_each(|earlier| remove(earlier))?;
         let unwritable = |error| failure("write", &path, &error);
@@ -113,7 +118,8 @@ impl Extract {
         let (uri, revision, fetched) = match source {
             Source::Folder(target) => {
                 let mut catalog =
-                    Catalog::for_restore(location::folder(settings).await.map_err(passing)?, settings).await?;
+                    Catalog::for_restore(location::folder(settings).await.map_err(passing)?, settings)
+                        .await?;
                 catalog.choose_cluster(target)?;
                 let plan = Plan { prefix: prefix.into(), ..catalog.plan(target).await? };
                 let fetched = export::write(&catalog, &plan, settings, None, &database).await?;

@@ -22,10 +22,7 @@ use super::{
     room::{self, Growth},
     writer::{Attempt, Writer},
 };
-use crate::{
-    failure::Failure,
-    object::is_terminating,
-};
+use crate::{failure::Failure, object::is_terminating};
 
 /// Returns the source with the changes.
 pub(super) async fn run(
@@ -60,8 +57,8 @@ pub(super) async fn run(
     // Only an absent key can be one that a client has deleted.
     if let Some(until) = cluster.hidden_until.filter(|_| counted.returned > 0) {
         let (id, revisions) = (etcd.status.cluster_id, (start.begun, until));
-        let is_proven = is_folder
-            && deletions::find(request, id, revisions, |key| cluster.mark_deleted(key)).await?;
+        let is_proven =
+            is_folder && deletions::find(request, id, revisions, |key| cluster.mark_deleted(key)).await?;
         if !is_proven && progress.needs_proof {
             return Err(hidden_deletions(start));
         }
@@ -120,7 +117,8 @@ async fn resume(
         _ => first,
     };
     if record.is_unclaimed() {
-        let address = format!("{} {}", extract.uri, request.point.map(|point| point.to_string()).unwrap_or_default());
+        let address =
+            format!("{} {}", extract.uri, request.point.map(|point| point.to_string()).unwrap_or_default());
         record.checksum = checksum.unwrap_or_else(|| json!(format!("{:x}", Sha256::digest(address))));
     } else if progress.content != extract.content || checksum.is_some_and(|own| own != record.checksum) {
         return Err(Failure::Permanent(format!("{} has changed since the restore began", extract.uri)));
@@ -163,7 +161,12 @@ fn count(
 fn describe(extract: &Extract, changes: Changes) -> Artifact {
     let source = match &extract.exact {
         Some(exact) => exact.artifact.clone(),
-        None => Artifact { uri: extract.uri.clone(), revision: extract.revision, keys: Some(extract.count), ..Artifact::default() },
+        None => Artifact {
+            uri: extract.uri.clone(),
+            revision: extract.revision,
+            keys: Some(extract.count),
+            ..Artifact::default()
+        },
     };
     Artifact { changes: Some(changes), ..source }
 }

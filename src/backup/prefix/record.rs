@@ -42,7 +42,16 @@ impl Tally for Changes {
 
 /// In the order in which a [`Lane`] stores them.
 fn counters(changes: &mut Changes) -> [&mut u64; 7] {
-    let Changes { returned, changed, deleted, unchanged, written_meanwhile, lease_ended, terminating, revision_before: _ } = changes;
+    let Changes {
+        returned,
+        changed,
+        deleted,
+        unchanged,
+        written_meanwhile,
+        lease_ended,
+        terminating,
+        revision_before: _,
+    } = changes;
     [returned, changed, deleted, unchanged, written_meanwhile, lease_ended, terminating]
 }
 
@@ -169,7 +178,9 @@ impl Record {
             (Some("merging"), _) => {
                 Progress::deserialize(&all["progress"]).map_or(Stage::Superseded, Stage::Merging)
             }
-            (Some("done"), _) => Deserialize::deserialize(&all["artifact"]).map_or(Stage::Superseded, Stage::Done),
+            (Some("done"), _) => {
+                Deserialize::deserialize(&all["artifact"]).map_or(Stage::Superseded, Stage::Done)
+            }
             // Also one that cannot be read: nothing is written on a guess.
             _ => Stage::Superseded,
         };

@@ -15,14 +15,28 @@ use super::{
     request::Request,
 };
 use crate::{
-    connection::Connection, environment::Environment, export::target_of, failure::Failure, location, settings::Settings,
+    connection::Connection, environment::Environment, export::target_of, failure::Failure, location,
+    settings::Settings,
 };
 
 /// Restores the prefix, unless the record says that it is done.
 pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> Result<Artifact, Error> {
     let RestorePrefix {
-        etcd, recovery, limits, keeps_history, data_replaced, source, scratch, name, uid, created, expires, prefix,
-        existing_keys, keep_writes_after, is_dry_run,
+        etcd,
+        recovery,
+        limits,
+        keeps_history,
+        data_replaced,
+        source,
+        scratch,
+        name,
+        uid,
+        created,
+        expires,
+        prefix,
+        existing_keys,
+        keep_writes_after,
+        is_dry_run,
     } = task;
     let Limits { database, request, operations } = limits;
     let request = Request {
@@ -30,7 +44,14 @@ pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> R
         point: source.target.map(|target| target.point),
         connection: Connection::new(etcd, environment),
         limits: prefix_restore::Limits { database, request, operations },
-        recovery, keeps_history, scratch, uid, prefix, existing_keys, keep_writes_after, is_dry_run,
+        recovery,
+        keeps_history,
+        scratch,
+        uid,
+        prefix,
+        existing_keys,
+        keep_writes_after,
+        is_dry_run,
     };
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
     let is_late = expires.is_some_and(|expires| now >= expires);

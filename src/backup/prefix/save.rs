@@ -19,12 +19,19 @@ use crate::{
 const LEASES: usize = 10_000;
 
 /// Stores the file of `prefix`. Aborts the upload when `terminated` completes.
-pub(crate) async fn save(connection: &Connection, prefix: String, origin: Option<Origin>, destination: &Destination, terminated: impl Future<Output = ()>) -> Result<Artifact, Failure> {
+pub(crate) async fn save(
+    connection: &Connection,
+    prefix: String,
+    origin: Option<Origin>,
+    destination: &Destination,
+    terminated: impl Future<Output = ()>,
+) -> Result<Artifact, Failure> {
     check_prefix(&prefix)?;
     match destination.earlier().await? {
         Some(Earlier::Stored(artifact)) => return Ok(artifact),
         Some(Earlier::File(checksum)) => {
-            let artifact = Reader::open(&destination.location, destination.settings()).await?.finish().await?;
+            let artifact =
+                Reader::open(&destination.location, destination.settings()).await?.finish().await?;
             let ours = checksum.is_none_or(|checksum| artifact.checksum == checksum);
             return if ours { Ok(artifact) } else { Err(destination.foreign_file()) };
         }

@@ -21,7 +21,10 @@ pub(super) struct Destination {
 }
 
 /// Sets each variable to the content of its file.
-fn read_credentials(environment: &mut Environment, MountedCredentials { folder, variables }: &MountedCredentials) {
+fn read_credentials(
+    environment: &mut Environment,
+    MountedCredentials { folder, variables }: &MountedCredentials,
+) {
     // The kubelet updates a Secret volume by swapping the symlink `..data` atomically. Resolve it once, so that all files are
     // from one version of the Secret.
     let folder = fs::canonicalize(folder.join("..data")).unwrap_or_else(|_| folder.clone());

@@ -22,9 +22,9 @@ use super::{
     writer::{Config, Writer},
 };
 use crate::{
+    connection::Connection,
     failure::Failure,
     segment::{self, AUTH_INTERVAL, Lease, Size},
-    connection::Connection,
     time,
 };
 

@@ -23,12 +23,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
-    catalog::chains::Run,
-    failure::Failure,
-    segment::Header,
-    time,
-};
+use crate::{catalog::chains::Run, failure::Failure, segment::Header, time};
 
 /// How many runs are reported.
 pub(super) const RUNS: usize = 20;
@@ -182,7 +177,11 @@ impl Report {
             behind: self.is_behind(),
             auth_revision: self.auth_revision.get(),
             problem: self.problems.borrow().iter().flatten().next().cloned(),
-            listing: listing.map(|Listing { at, files, from }| task::Listing { at: time::to_date(at), files, from }),
+            listing: listing.map(|Listing { at, files, from }| task::Listing {
+                at: time::to_date(at),
+                files,
+                from,
+            }),
         }
     }
 

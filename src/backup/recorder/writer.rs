@@ -7,8 +7,8 @@ use std::{
 
 use etcd_operator_core::{ids::ClusterId, kinds::windows::Point, time::Time};
 use etcd_operator_etcd::{Event, KeyValue};
-use prost::Message as _;
 use etcd_operator_task::{ClientTlsMode, Packing};
+use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{

@@ -38,7 +38,10 @@ fn the_segments_of_a_former_cluster_go_with_its_snapshots_and_no_others() {
     let expire = |name: &str, next: &str, revision: i64, time: &str| {
         let (place, timeline) = (volume(&folder.0, ""), format!("{new}.0_nightly"));
         let keep_from = Some(KeepFrom { timeline, file: next.into(), revision, time: time.parse().unwrap() });
-        place.run(&Task::Delete(Delete { keep_from, ..place.deletion(name, name, "new") })).message().unwrap();
+        place
+            .run(&Task::Delete(Delete { keep_from, ..place.deletion(name, name, "new") }))
+            .message()
+            .unwrap();
         [old, new, drill]
             .map(|id| fs::read_dir(folder.0.join("segments").join(chain(id))).map_or(0, Iterator::count))
     };

@@ -107,7 +107,8 @@ fn on_gke_the_metadata_server_is_asked_only_if_the_operator_says_so() {
     let (url, requests) = platform("/service-accounts/default/token", BEARER);
     let host = url.trim_start_matches("http://");
     let try_with = |has_workload_identity| {
-        let place = Place::new(Store::Gcs(Gcs { bucket: "b".into(), key: String::new(), has_workload_identity }));
+        let place =
+            Place::new(Store::Gcs(Gcs { bucket: "b".into(), key: String::new(), has_workload_identity }));
         // Both, so that no request goes to a real one.
         let place = place.with("GCE_METADATA_HOST", host).with("GCE_METADATA_IP", host);
         delete(&place.with(variables::GCS_ENDPOINT, &url), "old", "uid-1", "new").unwrap_err()

@@ -1,6 +1,9 @@
 //! Whether a cluster's backups work.
 
-use crate::{condition::ReasonMessage, reason::{Class, Reason}};
+use crate::{
+    condition::ReasonMessage,
+    reason::{Class, Reason},
+};
 
 /// An EtcdSnapshotSchedule, or an EtcdSnapshot without one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +36,7 @@ pub fn failing_backups(all: &[BackupView]) -> Option<String> {
 
 /// The message for those that fail for a cause that a lost quorum does not explain. A restore may depend on them.
 pub(super) fn failing_in_store(all: &[BackupView]) -> Option<String> {
-    let is_in_store = |backup: &&BackupView| backup.failure().is_some_and(|(why, _)| !why.is(Class::NeedsQuorum));
+    let is_in_store =
+        |backup: &&BackupView| backup.failure().is_some_and(|(why, _)| !why.is(Class::NeedsQuorum));
     failing_backups(&Vec::from_iter(all.iter().filter(is_in_store).cloned()))
 }

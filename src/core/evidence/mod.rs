@@ -13,7 +13,6 @@ pub(crate) mod placement;
 pub(crate) mod revoked;
 pub mod running;
 pub(crate) mod state;
-pub mod termination_message;
 pub(crate) mod trial_pod;
 pub mod volume;
 pub(crate) mod volume_drift;

@@ -471,7 +471,9 @@ impl ClusterSituation {
     /// Whether the spec still has the revision that this pause is for.
     pub(crate) fn is_of_spec(&self, pause: &Rollback) -> bool {
         pause.generation == self.cluster.generation
-            || [false, true].into_iter().any(|with_metadata| pause.revision == self.cluster.revision(with_metadata))
+            || [false, true]
+                .into_iter()
+                .any(|with_metadata| pause.revision == self.cluster.revision(with_metadata))
     }
 
     /// The number of voters in the recorded target.

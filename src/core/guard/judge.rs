@@ -541,7 +541,8 @@ fn transfer(change: &Change, member: &ListedMember, e: &Evidence<'_>) -> Option<
         applied_index: e.probe(m.id).and_then(Probe::status).map_or(0, |s| s.applied_index),
         stability: e.stability.get(&m.id).copied(),
     };
-    let followers = Vec::from_iter(e.list.voters().filter(|m| m.id != member.id && e.serves(m)).map(follower));
+    let followers =
+        Vec::from_iter(e.list.voters().filter(|m| m.id != member.id && e.serves(m)).map(follower));
     // The only voter has no member to hand over to, and is never removed.
     if followers.is_empty() && matches!(change, Change::Restart { .. } | Change::Defragment { .. }) {
         return None;

@@ -44,11 +44,13 @@ pub fn choose_backup(snapshots: &[Base], recording: Recording<'_>, target: Targe
             if !windows.first().is_some_and(|first| first.from.is_reached_by(target)) {
                 return Some(Backup::Unreported);
             }
-            let open = windows.last().filter(|last| last.from.is_reached_by(target)).map(|_| windows.len() - 1);
+            let open =
+                windows.last().filter(|last| last.from.is_reached_by(target)).map(|_| windows.len() - 1);
             open.or_else(|| windows.iter().rposition(|window| window.contains(target))).map(Backup::Recorded)
         }
         (Recording::Stored(spans), _) => {
-            let has_target = |span: &Span| span.window(snapshots).is_some_and(|window| window.contains(target));
+            let has_target =
+                |span: &Span| span.window(snapshots).is_some_and(|window| window.contains(target));
             let recorded = spans.iter().rposition(has_target);
             let wins = |base: &Base| match (target, recorded.map(|at| &spans[at])) {
                 // A cluster that was created again uses the same numbers. The newest that has this one counts.
@@ -102,7 +104,8 @@ mod tests {
     fn the_store_and_the_status_agree_within_the_windows_and_only_the_status_is_open_at_its_ends() {
         let (snapshots, spans) = ([base(10), base(30)], [span(10, 20), span(30, 40)]);
         let both = |target| {
-            [Recording::Stored(&spans), Recording::Reported(&spans)].map(|it| choose_backup(&snapshots, it, target))
+            [Recording::Stored(&spans), Recording::Reported(&spans)]
+                .map(|it| choose_backup(&snapshots, it, target))
         };
         for (n, expected) in [
             (9, [None, Some(Unreported)]),
@@ -130,7 +133,9 @@ mod tests {
     fn a_revision_that_was_used_twice_means_the_newest_backup_that_has_it() {
         let point = Point { revision: 15, time: Time(90_000) };
         let snapshots = [base(10), Base { cluster: Some(ClusterId(2)), point, ..base(0) }];
-        let chosen = |revision| choose_backup(&snapshots, Recording::Stored(&[span(10, 20)]), Target::Revision(revision));
+        let chosen = |revision| {
+            choose_backup(&snapshots, Recording::Stored(&[span(10, 20)]), Target::Revision(revision))
+        };
         assert_eq!([15, 16].map(chosen), [Some(Snapshot(1)), Some(Recorded(0))]);
     }
 }

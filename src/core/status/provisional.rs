@@ -22,8 +22,10 @@ pub fn is_provisional(s: &ClusterSituation, report: &Report) -> bool {
     let logs_in = s.cluster.root.as_ref().is_some_and(|root| {
         root.wanted == SpecPassword::Unknown || matches!(s.login, Login::Unknown | Login::Unanswered)
     });
-    let outstanding =
-        report.ready_members.is_none() || logs_in || s.cluster.is_protection_unknown || sources.any(|source| matches!(source, Source::Unknown));
+    let outstanding = report.ready_members.is_none()
+        || logs_in
+        || s.cluster.is_protection_unknown
+        || sources.any(|source| matches!(source, Source::Unknown));
     let problem =
         report.available.status == ConditionStatus::False || report.degraded.status == ConditionStatus::True;
     outstanding && !problem && report.record == s.cluster.recorded

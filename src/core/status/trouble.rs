@@ -89,7 +89,9 @@ pub(crate) fn isolated(s: &ClusterSituation, m: &MemberFacts) -> Option<String> 
     let is_alone = s.serving() > 0 && m.probe.status().is_some_and(|status| status.leader.is_none());
     let name = &m.member.name;
     is_alone.then(|| {
-        format!("member {name} runs but has no leader, so it cannot reach the other members. Its data is safe")
+        format!(
+            "member {name} runs but has no leader, so it cannot reach the other members. Its data is safe"
+        )
     })
 }
 

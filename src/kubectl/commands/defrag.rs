@@ -5,8 +5,8 @@ mod pod;
 use std::time::Duration;
 
 use etcd_operator_api::{
-    DefragOutcome, DefragPhase, DefragRule, EtcdCluster, EtcdDefrag, EtcdDefragSpec, EtcdDefragStatus, Reason,
-    conditions, labels,
+    DefragOutcome, DefragPhase, DefragRule, EtcdCluster, EtcdDefrag, EtcdDefragSpec, EtcdDefragStatus,
+    Reason, conditions, labels,
 };
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::{
@@ -60,13 +60,16 @@ async fn defragment(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let with_way_out = |failure: Failure| {
-        Failure::refused(format!("{failure}\nWithout the operator, defragment one member at a time with --pod"))
+        Failure::refused(format!(
+            "{failure}\nWithout the operator, defragment one member at a time with --pod"
+        ))
     };
     handover::check(kubernetes, cluster, Work::Members, screen).await.map_err(with_way_out)?;
     let namespace = cluster.namespace().unwrap_or_default();
     let api: Api<EtcdDefrag> = kubernetes.api(&namespace);
     // The API server may be unable to write, because it runs on this full etcd.
-    let created = request("creating an EtcdDefrag", api.create(&PostParams::default(), &build(cluster, force))).await;
+    let created =
+        request("creating an EtcdDefrag", api.create(&PostParams::default(), &build(cluster, force))).await;
     let name = created.map_err(with_way_out)?.name_any();
     screen.say(format!("EtcdDefrag {name} is created, and goes on after Ctrl-C"))?;
 
@@ -123,7 +126,8 @@ fn step(status: &EtcdDefragStatus) -> Step {
 fn describe_members(status: &EtcdDefragStatus) -> Vec<String> {
     let show = |bytes: Option<i64>| bytes.map_or("unknown".to_owned(), |bytes| size(bytes.unsigned_abs()));
     let done = status.members.iter().filter(|m| m.outcome == Some(DefragOutcome::Defragmented));
-    done.map(|m| format!("{}: {} before, {} now", m.name, show(m.db_size_before), show(m.db_size_after))).collect()
+    done.map(|m| format!("{}: {} before, {} now", m.name, show(m.db_size_before), show(m.db_size_after)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -142,7 +146,8 @@ mod tests {
     #[test]
     fn the_etcd_defrag_takes_every_member_and_risks_a_full_volume_only_with_force() {
         let [plain, forced] = [false, true].map(|force| build(&healthy().cluster, force));
-        let spec = json!({"clusterRef": {"name": "db"}, "rule": {"all": true}, "ttlSecondsAfterFinished": 3_600});
+        let spec =
+            json!({"clusterRef": {"name": "db"}, "rule": {"all": true}, "ttlSecondsAfterFinished": 3_600});
         assert_eq!(json!(plain.spec), spec);
         assert!(plain.annotations().is_empty());
         assert_eq!(forced.annotations()[labels::FORCE_DEFRAG], "true");

@@ -70,9 +70,12 @@ fn readiness(cluster: &EtcdCluster, work: Work) -> Step {
     if is_behind || find(conditions::PROGRESSING, |it| it == Reason::ReconcilePaused).is_some() {
         return Step::Unread(format!("the last edit of {name}"));
     }
-    let locked_out =
-        [conditions::STALLED, conditions::DEGRADED].into_iter().find_map(|kind| find(kind, |it| it.is(Class::LockedOut)));
-    match find(conditions::PROGRESSING, |it| it.is(Class::Halt)).or(locked_out.filter(|_| work == Work::Members)) {
+    let locked_out = [conditions::STALLED, conditions::DEGRADED]
+        .into_iter()
+        .find_map(|kind| find(kind, |it| it.is(Class::LockedOut)));
+    match find(conditions::PROGRESSING, |it| it.is(Class::Halt))
+        .or(locked_out.filter(|_| work == Work::Members))
+    {
         Some(stop) => {
             refuse(format!("the operator has stopped changing {name}. {}: {}", stop.reason, stop.message))
         }

@@ -125,7 +125,8 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
     if let Some(failed) = find(conditions::STALLED, "True").filter(|c| c.reason == own.as_str()) {
         return Some(Step::Blocked(format!("{}: {}", failed.reason, failed.message), Duration::ZERO));
     }
-    let may_be_cured = |reason: &str| reason.parse().is_ok_and(|reason: Reason| reason.is(Class::CuredInEtcd));
+    let may_be_cured =
+        |reason: &str| reason.parse().is_ok_and(|reason: Reason| reason.is(Class::CuredInEtcd));
     let stalled =
         problem(conditions::STALLED).map(|c| (c, if may_be_cured(&c.reason) { PATIENCE } else { STALLED }));
     let held = find(conditions::PROGRESSING, "False").filter(|c| c.reason != Reason::Reconciled.as_str());

@@ -1,7 +1,10 @@
 //! The cluster or Pod that a command acts on, with the connection to its etcd.
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
-use etcd_operator_core::{etcd::{EtcdFailure, MemberStatus}, observed::Endpoint};
+use etcd_operator_core::{
+    etcd::{EtcdFailure, MemberStatus},
+    observed::Endpoint,
+};
 use etcd_operator_etcd::EtcdReads as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;

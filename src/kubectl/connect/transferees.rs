@@ -30,7 +30,8 @@ fn rank<'a>(
 ) -> Vec<MemberId> {
     let member = |name: &str| members.iter().find(|m| m.name_any() == name);
     let stability = |m: &EtcdMember| {
-        if pods.iter().any(|pod| pod.name_any() == m.name_any() && pod.metadata.deletion_timestamp.is_some()) {
+        if pods.iter().any(|pod| pod.name_any() == m.name_any() && pod.metadata.deletion_timestamp.is_some())
+        {
             Stability::Terminating
         } else if m.metadata.deletion_timestamp.is_some() {
             Stability::Leaving

@@ -11,7 +11,10 @@ use std::fmt::Write as _;
 use etcd_operator_api::Reason;
 pub use etcd_operator_core::diagnosis::Severity;
 use etcd_operator_core::{diagnosis, situation::ClusterSituation, time::Time};
-use etcd_operator_kubernetes::convert::{diagnosis::{reported, schedule}, time::from_api};
+use etcd_operator_kubernetes::convert::{
+    diagnosis::{reported, schedule},
+    time::from_api,
+};
 use kube::ResourceExt as _;
 use serde::{Serialize, Serializer};
 
@@ -163,7 +166,8 @@ fn remedy(
     let member = report.members.iter().rev().max_by_key(fit);
     let schedules = environment.backups.iter().flat_map(|backups| &backups.schedules);
     let is_failing = found.reason == Reason::BackupFailing;
-    let meant = schedules.max_by_key(|it| (schedule(it).failure().is_some() == is_failing, is_named(&it.name_any())));
+    let meant =
+        schedules.max_by_key(|it| (schedule(it).failure().is_some() == is_failing, is_named(&it.name_any())));
     let backups = environment.backups.as_ref().map(Backups::views).unwrap_or_default();
     let is_refused = backups.iter().any(|it| matches!(it.failure(), Some((Reason::ObjectRefused, _))));
     let mut listed = observed.list.iter().flat_map(|list| &list.members).map(|m| m.id.to_string());

@@ -194,7 +194,11 @@ impl Writer {
     }
 
     /// The object as this patch of its status would leave it, whatever its version is by now.
-    pub(crate) async fn dry_run_status<K: Stored>(&self, target: &Target, status: &Value) -> Result<K, ApiFailure> {
+    pub(crate) async fn dry_run_status<K: Stored>(
+        &self,
+        target: &Target,
+        status: &Value,
+    ) -> Result<K, ApiFailure> {
         let (params, patch) = (PatchParams::default().dry_run(), Patch::Merge(json!({ "status": status })));
         let request = |api: Api<K>| async move { api.patch_status(&target.name, &params, &patch).await };
         self.call(self.calls.acquire().await?, true, &target.namespace, request).await

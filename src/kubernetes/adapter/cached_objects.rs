@@ -7,7 +7,11 @@ use std::{
 };
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshot};
-use etcd_operator_core::{ids::Uid, observed::ObservedCluster, view::{Owned, Presence}};
+use etcd_operator_core::{
+    ids::Uid,
+    observed::ObservedCluster,
+    view::{Owned, Presence},
+};
 use kube::Resource;
 
 use super::owned::OwnedObject;

@@ -27,10 +27,7 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
-    convert::{
-        adoption, crl, helper_pod, jwt, observed, root_password, tls::with_versions,
-        volume_record,
-    },
+    convert::{adoption, crl, helper_pod, jwt, observed, root_password, tls::with_versions, volume_record},
     ports::{KubeWrites as _, MemberKey},
     resources::{self, metadata::changed, owners, pre_stop},
 };

@@ -121,7 +121,8 @@ fn dropped<K: Stored>(change: &Value, stored: &K) -> Vec<String> {
 }
 
 fn sets_only(change: &Value, path: &str, dropped: &BTreeSet<String>) -> bool {
-    let is_dropped = |(field, value): (&String, &Value)| sets_only(value, &format!("{path}.{field}"), dropped);
+    let is_dropped =
+        |(field, value): (&String, &Value)| sets_only(value, &format!("{path}.{field}"), dropped);
     dropped.contains(path)
         || change.as_object().is_some_and(|fields| !fields.is_empty() && fields.iter().all(is_dropped))
 }

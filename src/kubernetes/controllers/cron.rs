@@ -112,7 +112,13 @@ impl CronSchedule {
 
     /// Parses a schedule, in the preferred dialect if that accepts it. The default zone is UTC. `@every` counts from
     /// `since`. `path` is that of the object with the fields `schedule` and `timeZone`, for messages.
-    fn new(path: &str, schedule: &str, zone: Option<&str>, since: Time, preferred: Dialect) -> Result<Self, String> {
+    fn new(
+        path: &str,
+        schedule: &str,
+        zone: Option<&str>,
+        since: Time,
+        preferred: Dialect,
+    ) -> Result<Self, String> {
         let bad =
             |why: &str| format!("the schedule {schedule:?} cannot be used: {why}. Correct {path}.schedule");
         let mut parts: Vec<&str> = schedule.split_whitespace().collect();

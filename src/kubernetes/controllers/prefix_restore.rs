@@ -101,9 +101,15 @@ mod tests {
             json!({"clusterRef": {"name": "db"}, "prefix": "/$(A)/", "source": place, "destination": place});
         assert_eq!(given::<EtcdSnapshot>(spec.clone())["Snapshot"]["content"], json!({"Prefix": "/$(A)/"}));
         let restore = &given::<EtcdPrefixRestore>(spec.clone())["RestorePrefix"];
-        assert_eq!(json!([restore["prefix"], restore["created"], restore["existing_keys"]]), json!(["/$(A)/", 60, "Refuse"]));
+        assert_eq!(
+            json!([restore["prefix"], restore["created"], restore["existing_keys"]]),
+            json!(["/$(A)/", 60, "Refuse"])
+        );
         // 1Gi less six logs of 64 MiB, which is below the quota.
-        assert_eq!(json!([restore["limits"]["operations"], restore["limits"]["database"]]), json!([16, 671_088_640]));
+        assert_eq!(
+            json!([restore["limits"]["operations"], restore["limits"]["database"]]),
+            json!([16, 671_088_640])
+        );
         spec["existingKeys"] = json!("Replace");
         let replace = &given::<EtcdPrefixRestore>(spec)["RestorePrefix"];
         assert_eq!(json!([replace["existing_keys"], replace["expires"]]), json!(["Replace", 660]));

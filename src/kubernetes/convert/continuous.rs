@@ -39,7 +39,11 @@ pub(crate) fn report(report: task::RecorderReport) -> RecorderReport {
         behind,
         auth_revision,
         problem,
-        listing: listing.map(|task::Listing { at, files, from }| Listing { at: from_timestamp(at), files, from }),
+        listing: listing.map(|task::Listing { at, files, from }| Listing {
+            at: from_timestamp(at),
+            files,
+            from,
+        }),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Converts objects into the input of core's diagnosis, for the operator and for the plugin.
 
-use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdMember, EtcdSnapshotSchedule, Reason, conditions, names};
+use etcd_operator_api::{
+    EtcdCluster, EtcdClusterStatus, EtcdMember, EtcdSnapshotSchedule, Reason, conditions, names,
+};
 use etcd_operator_core::{
     condition::{Condition, ConditionStatus},
     diagnosis::{self, BackupView, ConditionType},

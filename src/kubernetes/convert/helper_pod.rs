@@ -37,7 +37,9 @@ pub(crate) fn agent(pod: &Pod, cluster: Option<&EtcdCluster>) -> AgentView {
     let last_failure = outcome.map(|outcome| match outcome {
         Outcome::Failed(Error { cause, message }) if cause.is_final() => TerminationMessage::Refused(message),
         Outcome::Failed(Error { message, .. }) => TerminationMessage::Failed(message),
-        Outcome::Stored(_) | Outcome::Restored(_) | Outcome::Raised { .. } | Outcome::Done(_) => TerminationMessage::Stored,
+        Outcome::Stored(_) | Outcome::Restored(_) | Outcome::Raised { .. } | Outcome::Done(_) => {
+            TerminationMessage::Stored
+        }
     });
     AgentView {
         ended: matches!(status.and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded")),

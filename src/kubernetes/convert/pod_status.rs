@@ -108,7 +108,9 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
 /// The sentence in the agent's termination message.
 pub(crate) fn agent_message(end: &ContainerStateTerminated) -> Option<String> {
     let text = end.message.as_deref()?;
-    Outcome::read(text).and_then(|mut outcome| outcome.message_mut().cloned()).or_else(|| Some(text.to_owned()))
+    Outcome::read(text)
+        .and_then(|mut outcome| outcome.message_mut().cloned())
+        .or_else(|| Some(text.to_owned()))
 }
 
 /// Whether the Pod's deletion has ended the container. etcd exits with an error if it is stopped before it has found a leader.

@@ -51,7 +51,10 @@ pub(super) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
 pub(super) fn has_damaged_wal(pod: &Pod) -> bool {
     matches!(
         last_termination(pod).map(read_outcome),
-        Some(Outcome::Raised { has_repaired_wal: true, .. } | Outcome::Failed(Error { cause: Cause::AfterWalRepair, .. }))
+        Some(
+            Outcome::Raised { has_repaired_wal: true, .. }
+                | Outcome::Failed(Error { cause: Cause::AfterWalRepair, .. })
+        )
     )
 }
 

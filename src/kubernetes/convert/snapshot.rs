@@ -64,7 +64,19 @@ pub(crate) fn status(
 }
 
 fn convert_artifact(artifact: Artifact) -> SnapshotArtifact {
-    let Artifact { uri, size_bytes, unpacked_bytes, checksum, revision, keys, etcd_version, cluster_id, auth_revision, corrupt_alarm, changes } = artifact;
+    let Artifact {
+        uri,
+        size_bytes,
+        unpacked_bytes,
+        checksum,
+        revision,
+        keys,
+        etcd_version,
+        cluster_id,
+        auth_revision,
+        corrupt_alarm,
+        changes,
+    } = artifact;
     SnapshotArtifact {
         uri,
         size_bytes: (size_bytes > 0).then(|| size_bytes.cast_signed()),
@@ -82,7 +94,16 @@ fn convert_artifact(artifact: Artifact) -> SnapshotArtifact {
 }
 
 fn convert_changes(changes: Changes) -> KeyChanges {
-    let Changes { returned, changed, deleted, unchanged, written_meanwhile, lease_ended, terminating, revision_before } = changes;
+    let Changes {
+        returned,
+        changed,
+        deleted,
+        unchanged,
+        written_meanwhile,
+        lease_ended,
+        terminating,
+        revision_before,
+    } = changes;
     KeyChanges {
         returned: returned.cast_signed(),
         changed: changed.cast_signed(),

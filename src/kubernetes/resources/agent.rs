@@ -18,8 +18,13 @@ use etcd_operator_api::{
     ObservedClusterSpec, RestoreSpec, bytes, labels, names,
 };
 use etcd_operator_core::{time::Time, topics::recovery::expiry};
-use etcd_operator_task::{self as task, Content, InPlace, Limits, Member, Origin, RUN, Replaced, Restore, RestorePrefix, Snapshot, Task, variables};
-use k8s_openapi::api::core::v1::{ConfigMapKeySelector, Container, EnvVar, EnvVarSource, Pod, PodSpec, Volume};
+use etcd_operator_task::{
+    self as task, Content, InPlace, Limits, Member, Origin, RUN, Replaced, Restore, RestorePrefix, Snapshot,
+    Task, variables,
+};
+use k8s_openapi::api::core::v1::{
+    ConfigMapKeySelector, Container, EnvVar, EnvVarSource, Pod, PodSpec, Volume,
+};
 use kube::ResourceExt;
 
 use self::{inputs::ContainerInputs, sizing::Precedence};
@@ -43,7 +48,8 @@ fn task_variable(task: &Task) -> EnvVar {
 
 /// Changes the task of a helper Pod. Any other Pod stays as it is.
 pub fn edit_task(pod: &mut Pod, mut edit: impl FnMut(&mut Task)) {
-    let all = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers).flat_map(|agent| &mut agent.env).flatten();
+    let all =
+        pod.spec.iter_mut().flat_map(|spec| &mut spec.containers).flat_map(|agent| &mut agent.env).flatten();
     for variable in all.filter(|variable| variable.name == variables::TASK) {
         if let Some(mut task) = variable.value.as_deref().and_then(|text| serde_json::from_str(text).ok()) {
             edit(&mut task);
@@ -74,7 +80,11 @@ fn find_limits(cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) -> Limits {
         request = request.min(options.and_then(|o| o.max_request_bytes).unwrap_or(1_572_864));
         operations = operations.min(options.and_then(|o| o.max_txn_ops).unwrap_or(128));
     }
-    Limits { database, request: request.try_into().unwrap_or_default(), operations: operations.try_into().unwrap_or_default() }
+    Limits {
+        database,
+        request: request.try_into().unwrap_or_default(),
+        operations: operations.try_into().unwrap_or_default(),
+    }
 }
 
 /// The Pod that takes `snapshot`. The kubelet restarts it until it succeeds.
@@ -158,7 +168,8 @@ pub fn prefix_restore_pod(
         keep_writes_after: restore.spec.keep_writes_after,
         is_dry_run: restore.spec.dry_run,
     });
-    let mut pod = agent_pod(&owner, names::snapshot_pod(owner.name, owner.uid), inputs, &task, cluster, image);
+    let mut pod =
+        agent_pod(&owner, names::snapshot_pod(owner.name, owner.uid), inputs, &task, cluster, image);
     // A restored Pod has no owner, and would run unseen.
     pod.labels_mut().insert(labels::VELERO_EXCLUDE.to_owned(), "true".to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
@@ -344,8 +355,7 @@ pub(super) fn restore_pod(
     inputs.env.push(task_variable(&task));
     let (account, identity) = (inputs.account.clone(), inputs.labels.clone());
     let agent = format!("{TOOLS}/agent");
-    let (mut container, volumes) =
-        inputs.container(names::RESTORE_CONTAINER, "", &[agent.as_str(), RUN]);
+    let (mut container, volumes) = inputs.container(names::RESTORE_CONTAINER, "", &[agent.as_str(), RUN]);
 
     if let Some(spec) = &mut pod.spec {
         let data = Some(names::DATA_VOLUME);

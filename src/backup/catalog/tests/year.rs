@@ -17,11 +17,7 @@ use sha2::{Digest as _, Sha256};
 use super::bucket::{Bucket, Object};
 use crate::{
     bolt,
-    catalog::{
-        Catalog, chains,
-        entry::Entry,
-        numbers,
-    },
+    catalog::{Catalog, chains, entry::Entry, numbers},
     export::write_target,
     revision::position,
     segment::{self, Body, Header},

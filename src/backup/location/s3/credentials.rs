@@ -6,9 +6,9 @@ use etcd_operator_task::variables;
 use object_store::aws::AmazonS3Builder;
 
 use crate::{
+    environment::{Environment, trim},
     failure::Failure,
     location::proxy::CREDENTIALS_URL,
-    environment::{Environment, trim},
 };
 
 const KEYS: [&str; 2] = [variables::AWS_KEY_ID, variables::AWS_SECRET_KEY];

@@ -95,11 +95,15 @@ fn the_problem_is_the_cause_behind_a_condition_whatever_its_message_says() {
     let mut s = cluster(4, vec![voter(0), voter(1), voter(2), joined(3)]);
     s.members[3].member.recorded.member_id = None;
     let trouble = Some(PodFailure::CrashLooping("cannot fetch cluster info from peer urls".into()));
-    (s.members[3].pod, s.members[3].probe) = (Presence::Present(PodView { trouble, ..idle_pod(3) }), silent());
+    (s.members[3].pod, s.members[3].probe) =
+        (Presence::Present(PodView { trouble, ..idle_pod(3) }), silent());
     let mut report = report(&s);
     report.degraded.message.clear();
     report.progressing.message.clear();
-    assert_eq!((report.degraded.reason, problem_of(&report)), (Reason::PodCrashLooping, Some(Reason::CannotJoin)));
+    assert_eq!(
+        (report.degraded.reason, problem_of(&report)),
+        (Reason::PodCrashLooping, Some(Reason::CannotJoin))
+    );
 }
 
 #[test]

@@ -21,7 +21,13 @@ const MIB: u64 = 1 << 20;
 
 fn defrag(name: &str) -> DefragView {
     let rule = Rule { min_free_space: None, percent: 80, min_reclaim: None };
-    DefragView { name: name.into(), uid: name.into(), rule: Ok(rule), status: Progress::default() }
+    DefragView {
+        name: name.into(),
+        uid: name.into(),
+        rule: Ok(rule),
+        is_forced: false,
+        status: Progress::default(),
+    }
 }
 
 fn view(defrags: Vec<DefragView>) -> DefragQueue {
@@ -350,7 +356,7 @@ fn a_full_database_is_not_defragmented_on_a_volume_without_room_for_the_copy() {
 }
 
 #[test]
-fn an_etcd_defrag_fails_before_it_fills_a_volume_unless_the_member_is_skipped_anyway() {
+fn an_etcd_defrag_fails_before_it_fills_a_volume_unless_the_member_is_skipped_or_a_user_takes_the_risk() {
     let of = |in_use: u64| {
         let status = MemberStatus { db_size: 1_400 * MIB, db_size_in_use: in_use * MIB, ..status(0) };
         let probe = Probe::Answered { at: NOW, status, linearizable: true };
@@ -367,6 +373,8 @@ fn an_etcd_defrag_fails_before_it_fills_a_volume_unless_the_member_is_skipped_an
     for in_use in [200, 1_390] {
         assert_eq!(asked(&view, &of(in_use), &memory).as_deref(), Some("m0"));
     }
+    let forced = DefragQueue { defrags: vec![DefragView { is_forced: true, ..defrag("a") }], ..view };
+    assert_eq!(asked(&forced, &of(700), &memory).as_deref(), Some("m0"));
 }
 
 #[test]

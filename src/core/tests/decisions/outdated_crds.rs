@@ -34,7 +34,10 @@ fn no_edit_is_applied_or_recorded_until_the_crds_are_applied() {
 #[test]
 fn the_status_names_the_field_and_what_to_apply_and_the_cluster_stays_available() {
     let report = report(&outdated());
-    assert_eq!((report.available.status, problem_of(&report)), (ConditionStatus::True, Some(Reason::CrdsOutdated)));
+    assert_eq!(
+        (report.available.status, problem_of(&report)),
+        (ConditionStatus::True, Some(Reason::CrdsOutdated))
+    );
     assert_has(&report.degraded.message, &["status.lastGood", "deploy/crds"]);
 }
 

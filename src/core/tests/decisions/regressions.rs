@@ -279,14 +279,16 @@ fn ready_pods_speak_for_adopted_members_until_a_new_operator_has_probed_them() {
 #[test]
 fn a_sample_between_two_commits_does_not_slow_a_compaction_down() {
     const QUOTA: u64 = 200 * MIB;
-    let limits =
-        Limits { cluster: CLUSTER, quota: QUOTA, heap: None, curable: QUOTA, compacted: 0, has_snapshot: false };
-    let sample = |mib: u64| MemberStatus {
-        revision: mib,
-        db_size: mib * MIB,
-        db_size_in_use: mib * MIB,
-        ..status(0)
+    let limits = Limits {
+        cluster: CLUSTER,
+        quota: QUOTA,
+        heap: None,
+        curable: QUOTA,
+        compacted: 0,
+        has_snapshot: false,
     };
+    let sample =
+        |mib: u64| MemberStatus { revision: mib, db_size: mib * MIB, db_size_in_use: mib * MIB, ..status(0) };
     let later = NOW + Duration::from_secs(1);
     for mib in 120..190 {
         let step = |samples| {

@@ -104,8 +104,8 @@ fn after_failure(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -
             (s.cluster.generation, attempts, whole_seconds(s.now + backoff))
         }
     };
-    let crashed = rollback::crashed_with_target(s).next().is_some()
-        || before.is_some_and(|retry| retry.crashed);
+    let crashed =
+        rollback::crashed_with_target(s).next().is_some() || before.is_some_and(|retry| retry.crashed);
     let awaits = awaits(m, before.and_then(|retry| retry.awaits));
     let node_wait = before.and_then(|retry| retry.node_wait).filter(|_| may_be_own_fault(s, m));
     Retry { generation, attempts, after, crashed, awaits: Some(awaits), node_wait }

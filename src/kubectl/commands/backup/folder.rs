@@ -145,7 +145,8 @@ pub(in crate::commands) fn settings(
         (Some(name), Some(namespace)) if !name.contains('/') => Some(format!("{namespace}/{name}")),
         _ => of.clone(),
     };
-    let directory = folder.strip_prefix("file://").or((!folder.contains("://")).then_some(folder)).map(Path::new);
+    let directory =
+        folder.strip_prefix("file://").or((!folder.contains("://")).then_some(folder)).map(Path::new);
     let mut settings = if let Some(path) = directory {
         fs::read_dir(path).map_err(Failure::file(path))?;
         Settings::of_directory(std::path::absolute(path).map_err(Failure::file(path))?)

@@ -57,7 +57,8 @@ pub(in crate::commands) async fn settings(
     }
     if let Some(file) = store_ca {
         settings.environment.set(variables::STORE_CA, fs::read_to_string(file).map_err(Failure::file(file))?);
-    } else if let (Some(CaSecretRef { name, key, .. }), Store::S3(s3)) = (location.ca(), &mut settings.store) {
+    } else if let (Some(CaSecretRef { name, key, .. }), Store::S3(s3)) = (location.ca(), &mut settings.store)
+    {
         let api = kubernetes.api::<Secret>(namespace);
         let secret = request(format!("reading the store's CA in Secret {name}"), api.get(name)).await?;
         let bundle = secret.data.unwrap_or_default().remove(key).ok_or_else(|| {

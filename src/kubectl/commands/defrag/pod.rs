@@ -59,7 +59,9 @@ async fn check_room(kubernetes: &Kubernetes, selection: &Selection, voter: &Vote
     let pvc = request(format!("reading PVC {namespace}/{claim}"), claims.get(&claim)).await.ok();
     match explain_no_room(member, pvc.as_ref(), voter.status.db_size, voter.status.db_size_in_use) {
         None => Ok(()),
-        Some(why) => Err(Failure::refused(format!("{name} was not defragmented: {why}. To take the risk, add --force"))),
+        Some(why) => Err(Failure::refused(format!(
+            "{name} was not defragmented: {why}. To take the risk, add --force"
+        ))),
     }
 }
 

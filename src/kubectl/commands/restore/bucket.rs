@@ -49,7 +49,8 @@ pub(super) async fn read(
         return Err(Failure::refused("a PVC and --schedule need the name of the cluster, not a folder"));
     }
     obstacles::check_volumes(kubernetes, namespace, name).await?;
-    let mut settings = store::settings(kubernetes, namespace, &location, &args.options, args.options.of.clone()).await?;
+    let mut settings =
+        store::settings(kubernetes, namespace, &location, &args.options, args.options.of.clone()).await?;
     progress::show("reading the folder");
     let mut catalog = Catalog::open(&settings).await.map_err(|failure| match &args.secret {
         Some(_) => failure.into(),
@@ -109,7 +110,8 @@ pub(super) async fn follow_target(
     let target = revision.map(Target::Revision).or(time).unwrap_or(Target::Latest);
     let cluster = cluster.clone()?;
     let read = async {
-        let settings = store::settings(kubernetes, namespace, &choice.folder, &args.options, Some(cluster)).await;
+        let settings =
+            store::settings(kubernetes, namespace, &choice.folder, &args.options, Some(cluster)).await;
         Catalog::open(&settings.ok()?).await.ok()?.choose(target).await.ok()
     };
     tokio::time::timeout(PATIENCE, read).await.ok()?

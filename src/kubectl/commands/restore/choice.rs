@@ -81,13 +81,16 @@ pub(super) fn choose(
             )
         }
         (None, []) => {
-            let Some(Backup::Snapshot(at)) = choose_backup(&to_bases(&candidates), Recording::Off, target) else {
+            let Some(Backup::Snapshot(at)) = choose_backup(&to_bases(&candidates), Recording::Off, target)
+            else {
                 let when = match target {
                     Target::Latest => String::new(),
                     Target::Time(_) => format!(" from {:?} or before", args.at),
                     Target::Revision(at) => format!(" at revision {at}. For a Unix time, write @{at}"),
                 };
-                return Err(Failure::refused(format!("{cluster} has no complete EtcdSnapshot{when}. {list}")));
+                return Err(Failure::refused(format!(
+                    "{cluster} has no complete EtcdSnapshot{when}. {list}"
+                )));
             };
             of_snapshot(&candidates[at], now)
         }
@@ -159,7 +162,8 @@ fn of_recording(
     let (bases, windows) = (to_bases(candidates), Vec::from_iter(reported.iter().map(to_span)));
     let snapshot = find_last_snapshot(&bases, target).map(|at| &candidates[at]);
     // The API has whole seconds.
-    let rounded = if let Target::Time(time) = target { Target::Time(Time(time.0 / 1_000 * 1_000)) } else { target };
+    let rounded =
+        if let Target::Time(time) = target { Target::Time(Time(time.0 / 1_000 * 1_000)) } else { target };
     let of = match choose_backup(&bases, Recording::Reported(&windows), rounded) {
         Some(Backup::Recorded(at)) => reported[at].cluster_id.as_str(),
         // The restore itself refuses a moment that the store lacks.
@@ -246,7 +250,11 @@ fn warn_of_early_target(first: Option<&Span>, target: Target) -> Option<String> 
         _ if target == Target::Latest => return None,
         Some(from) if is_sure(from) => return None,
         Some(from) => {
-            format!("The known windows begin later, at {} with revision {}", show_time(from.time), from.revision)
+            format!(
+                "The known windows begin later, at {} with revision {}",
+                show_time(from.time),
+                from.revision
+            )
         }
         None => "No window is known".to_owned(),
     };

@@ -1,5 +1,5 @@
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use etcd_operator_task::Cause;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use super::*;

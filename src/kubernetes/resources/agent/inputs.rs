@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use etcd_operator_api::{EtcdCluster, EtcdMember, names};
 use etcd_operator_task::{Etcd, Tls, variables};
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, EnvVar, EnvVarSource, KeyToPath, Pod, SecretKeySelector, SecurityContext, Volume, VolumeMount,
+    Capabilities, Container, EnvVar, EnvVarSource, KeyToPath, Pod, SecretKeySelector, SecurityContext,
+    Volume, VolumeMount,
 };
 use kube::ResourceExt as _;
 
@@ -74,13 +75,18 @@ impl ContainerInputs {
             self.secret(variables::USERNAME, &own, secret::USERNAME, true);
             self.secret(variables::PASSWORD, &own, secret::PASSWORD, true);
         }
-        Etcd { endpoints: urls, cluster_id: cluster.status.as_ref().and_then(|status| status.cluster_id.clone()), tls }
+        Etcd {
+            endpoints: urls,
+            cluster_id: cluster.status.as_ref().and_then(|status| status.cluster_id.clone()),
+            tls,
+        }
     }
 
     fn certificates(&mut self, cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) -> Tls {
         let (name, tls) = (cluster.name_any(), cluster.spec.tls.clone().unwrap_or_default());
         // The Secret that members mount, which may lag behind the spec.
-        let mounted = members.iter().filter_map(|member| member.spec.tls.as_ref()?.client_server_secret_ref.as_ref());
+        let mounted =
+            members.iter().filter_map(|member| member.spec.tls.as_ref()?.client_server_secret_ref.as_ref());
         let mounted = mounted.map(|secret| secret.name.clone()).next();
         let server = mounted.or_else(|| tls.server_secret(&name)).unwrap_or_default();
         // Members may not accept the spec's client certificate yet, or still require one that the spec no longer names. They

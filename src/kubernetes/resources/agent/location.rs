@@ -40,7 +40,8 @@ impl ContainerInputs {
     /// Mounts the store's Secret, with a file for each variable.
     pub(super) fn renewed_credentials(&mut self, location: &SnapshotLocation) -> Option<MountedCredentials> {
         let (secret, all) = location.credentials()?;
-        let items = all.iter().map(|it| KeyToPath { key: it.key.into(), path: it.variable.into(), mode: None });
+        let items =
+            all.iter().map(|it| KeyToPath { key: it.key.into(), path: it.variable.into(), mode: None });
         let mut volume = volumes::secret("store", secret.to_owned(), Some(items.collect()));
         volume.secret.iter_mut().for_each(|source| source.optional = Some(true));
         self.mount(volume, CREDENTIALS, true);
@@ -52,7 +53,9 @@ impl ContainerInputs {
     fn workload_identity(&mut self, store: &mut Store) {
         self.account = Some(names::BACKUP_ACCOUNT.to_owned());
         match store {
-            Store::Azure(_) => _ = self.labels.insert("azure.workload.identity/use".to_owned(), "true".to_owned()),
+            Store::Azure(_) => {
+                _ = self.labels.insert("azure.workload.identity/use".to_owned(), "true".to_owned())
+            }
             Store::Gcs(gcs) => gcs.has_workload_identity = true,
             Store::S3(_) | Store::Volume(_) => {}
         }

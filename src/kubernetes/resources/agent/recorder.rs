@@ -11,7 +11,9 @@ use k8s_openapi::{
 use kube::ResourceExt;
 use serde_json::json;
 
-use super::{ContainerInputs, Precedence, SNAPSHOTS, agent_pod, describe_origin, edit_task, sizing, with_helper_spec};
+use super::{
+    ContainerInputs, Precedence, SNAPSHOTS, agent_pod, describe_origin, edit_task, sizing, with_helper_spec,
+};
 use crate::resources::{BuildError, Owner, digest, volumes};
 
 /// Where segments wait for their upload.

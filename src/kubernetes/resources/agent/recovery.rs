@@ -9,7 +9,9 @@ use super::{TOOLS, edit_task, install_container, task_variable, tools, volumes};
 pub(in crate::resources) fn raise_revision(spec: &mut PodSpec, image: &str) {
     let Some(etcd) = spec.containers.first_mut() else { return };
     let agent = [format!("{TOOLS}/agent"), RUN.to_owned()];
-    etcd.env.get_or_insert_default().push(task_variable(&Task::RaiseRevision(RaiseRevision { cluster_id: None })));
+    etcd.env
+        .get_or_insert_default()
+        .push(task_variable(&Task::RaiseRevision(RaiseRevision { cluster_id: None })));
     etcd.command = Some(agent.into_iter().chain(etcd.command.take().into_iter().flatten()).collect());
     etcd.volume_mounts.get_or_insert_default().push(volumes::mount(&tools().name, TOOLS, true));
     (etcd.startup_probe, etcd.readiness_probe, etcd.liveness_probe) = (None, None, None);

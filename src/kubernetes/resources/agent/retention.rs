@@ -35,7 +35,9 @@ pub fn deletion_pod(
         file: file_name(snapshot),
         uid: expired.uid.to_owned(),
         newest: is_beside.then(|| describe_newest(newest)),
-        keep_from: next.filter(|_| snapshot.annotations().contains_key(labels::CONTINUOUS)).and_then(keep_from),
+        keep_from: next
+            .filter(|_| snapshot.annotations().contains_key(labels::CONTINUOUS))
+            .and_then(keep_from),
     });
     let name = names::snapshot_pod(expired.name, expired.uid);
     let pod = agent_pod(&owner, name, inputs, &task, cluster, image);
@@ -77,7 +79,11 @@ pub(crate) fn checking_pod(
     let mut inputs = ContainerInputs::default();
     let store = inputs.location(with_current_access(newest, schedule), SNAPSHOTS, true);
     // A file that was copied to its place has lost the UID, and can be restored all the same.
-    let task = Task::Find(Find { store, newest: Newest { uid: None, ..describe_newest(newest) }, is_loss_final: true });
+    let task = Task::Find(Find {
+        store,
+        newest: Newest { uid: None, ..describe_newest(newest) },
+        is_loss_final: true,
+    });
     let name = names::checking_pod(sought.name, sought.uid);
     let mut pod = agent_pod(&owner, name, inputs, &task, cluster, image);
     pod.annotations_mut().insert(labels::CHECKS.to_owned(), sought.name.to_owned());
@@ -85,7 +91,10 @@ pub(crate) fn checking_pod(
 }
 
 /// Where the snapshot is. The schedule has today's Secret references and store settings, if it names the same location.
-pub(super) fn with_current_access<'a>(snapshot: &'a EtcdSnapshot, schedule: &'a EtcdSnapshotSchedule) -> &'a SnapshotLocation {
+pub(super) fn with_current_access<'a>(
+    snapshot: &'a EtcdSnapshot,
+    schedule: &'a EtcdSnapshotSchedule,
+) -> &'a SnapshotLocation {
     let (had, current) = (&snapshot.spec.destination, &schedule.spec.destination);
     if location_key(had) == location_key(current) { current } else { had }
 }

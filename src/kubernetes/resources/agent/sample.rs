@@ -11,7 +11,9 @@ use k8s_openapi::{
 use kube::ResourceExt;
 
 use super::{
-    ContainerInputs, Precedence, SNAPSHOTS, TOOLS, agent_pod, install_container, retention::{file_name, with_current_access}, sizing, tools, with_helper_spec,
+    ContainerInputs, Precedence, SNAPSHOTS, TOOLS, agent_pod, install_container,
+    retention::{file_name, with_current_access},
+    sizing, tools, with_helper_spec,
 };
 use crate::resources::revision;
 use crate::resources::{BuildError, Owner, PodSettings, flags::DATA_DIR, scheduling::anti_affinity};
@@ -61,7 +63,11 @@ pub fn verification_pod(
         file: file_name(snapshot),
         checksum: artifact.and_then(|artifact| artifact.checksum.clone()),
         previous_file: previous.map(file_name),
-        private_keys: inputs.private_keys(if has_keys { &schedule.spec.destination } else { &snapshot.spec.destination }),
+        private_keys: inputs.private_keys(if has_keys {
+            &schedule.spec.destination
+        } else {
+            &snapshot.spec.destination
+        }),
         member: Member {
             data_dir: DATA_DIR.into(),
             name: MEMBER.to_owned(),

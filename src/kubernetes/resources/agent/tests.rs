@@ -1,8 +1,8 @@
 //! What every kind of helper Pod gets from its cluster, and the settings that it shares with the Pods of members.
 
 use etcd_operator_core::view::JoinInstruction;
-use serde::de::DeserializeOwned;
 use etcd_operator_task::variables;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::*;
@@ -309,16 +309,25 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert_eq!(seen(&pod, "etcd", no_image.clone()), (false, false, None), "etcd needs that image too");
     let failed = |cause| Outcome::Failed(Error { cause, message: "why".into() });
     for message in ["why".to_owned(), json!(failed(Cause::Transient)).to_string()] {
-        assert_eq!(seen(&pod, "etcd", ended(1, &message)), (false, false, Some(NotRaised::Blocked("why".into()))));
+        assert_eq!(
+            seen(&pod, "etcd", ended(1, &message)),
+            (false, false, Some(NotRaised::Blocked("why".into())))
+        );
     }
     assert!(matches!(seen(&pod, "etcd", ended(101, "")), (false, _, Some(NotRaised::Blocked(_)))));
     assert!(matches!(seen(&pod, "install-tools", no_image), (false, _, Some(NotRaised::Blocked(_)))));
     assert!(matches!(seen(&plain, "etcd", running), (true, _, Some(NotRaised::Skipped(_)))));
 
     let raised = |has_repaired_wal| Outcome::Raised { message: String::new(), has_repaired_wal };
-    for (outcome, has_damaged_wal) in [(raised(false), false), (raised(true), true), (failed(Cause::Transient), false), (failed(Cause::AfterWalRepair), true)] {
+    for (outcome, has_damaged_wal) in [
+        (raised(false), false),
+        (raised(true), true),
+        (failed(Cause::Transient), false),
+        (failed(Cause::AfterWalRepair), true),
+    ] {
         let mut pod = pod.clone();
-        pod["status"] = json!({"containerStatuses": [{"name": "etcd", "state": ended(0, &json!(outcome).to_string())}]});
+        pod["status"] =
+            json!({"containerStatuses": [{"name": "etcd", "state": ended(0, &json!(outcome).to_string())}]});
         let mut pod: Pod = serde_json::from_value(pod).unwrap();
         pod.prune();
         assert_eq!(crate::convert::observed::pod(&pod, &member).has_damaged_wal, has_damaged_wal);

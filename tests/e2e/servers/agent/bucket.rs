@@ -20,7 +20,9 @@ pub(crate) struct Store {
 
 /// The bucket of the testbed's store at this URL, with its keys.
 pub(crate) fn signed(endpoint: &str) -> Place {
-    bucket(endpoint, ObjectStore::BUCKET).with(AWS_KEY_ID, ObjectStore::KEY).with(AWS_SECRET_KEY, ObjectStore::SECRET)
+    bucket(endpoint, ObjectStore::BUCKET)
+        .with(AWS_KEY_ID, ObjectStore::KEY)
+        .with(AWS_SECRET_KEY, ObjectStore::SECRET)
 }
 
 impl Store {

@@ -7,7 +7,9 @@ use etcd_operator_task::{ClientTlsMode, Origin, variables};
 use super::{
     bucket::Store,
     server::{Server, version},
-    support::{Folder, Place, fill, key, origin, packed_for, restore, restores, save, save_prefix, shell, volume},
+    support::{
+        Folder, Place, fill, key, origin, packed_for, restore, restores, save, save_prefix, shell, volume,
+    },
 };
 
 /// What the restore says, and whether it has left data.
@@ -117,7 +119,9 @@ async fn only_a_folder_that_was_read_and_has_nothing_is_empty() {
     let refused = restores(&strict).unwrap_err();
     assert!(refused.contains("s3://backups/prod/ has no snapshot"), "{refused}");
     let prod = store.at("prod");
-    for wrong in [prod.with_s3(|s3| s3.bucket = "missing".into()), prod.with(variables::AWS_SECRET_KEY, "guessed")] {
+    for wrong in
+        [prod.with_s3(|s3| s3.bucket = "missing".into()), prod.with(variables::AWS_SECRET_KEY, "guessed")]
+    {
         let refused = latest(&wrong).unwrap_err();
         assert!(refused.contains("cannot list s3://"), "{refused}");
     }

@@ -129,7 +129,12 @@ async fn gcs_takes_the_key_of_a_service_account() {
     let _gcs = Emulator::start(Command::new(tool("fake-gcs")).arg(address.to_string()), address).await;
     let private = shell(&std::env::temp_dir(), "openssl genpkey -algorithm RSA 2>/dev/null");
     let key = json!({"type": "service_account", "private_key": private, "private_key_id": "1", "client_email": "a@example.com"});
-    let store = Place::new(Store::Gcs(Gcs { bucket: "backups".into(), key: String::new(), has_workload_identity: false }));
-    let store = store.with(GCS_ENDPOINT, &format!("http://{address}")).with(GCS_KEY, &format!("\u{feff}{key:#}\r\n"));
+    let store = Place::new(Store::Gcs(Gcs {
+        bucket: "backups".into(),
+        key: String::new(),
+        has_workload_identity: false,
+    }));
+    let store =
+        store.with(GCS_ENDPOINT, &format!("http://{address}")).with(GCS_KEY, &format!("\u{feff}{key:#}\r\n"));
     serves_as_a_store(&store, "gs://backups").await;
 }

@@ -17,7 +17,8 @@ use std::{net::SocketAddr, process::Stdio, time::Duration};
 use etcd_client::{Client, GetOptions};
 use etcd_operator_core::etcd::Probe;
 use etcd_operator_task::{
-    ClientTlsMode, Content, Delete, KeepFrom, Newest, Origin, Record, RecorderReport, Snapshot, Task, variables,
+    ClientTlsMode, Content, Delete, KeepFrom, Newest, Origin, Record, RecorderReport, Snapshot, Task,
+    variables,
 };
 use etcd_operator_test_support::program;
 use etcd_operator_testbed::{eventually, reserve_port};
@@ -114,7 +115,11 @@ async fn begin_with(place: &Place, change: impl FnOnce(&mut Record)) -> (Server,
 /// Takes a snapshot as a schedule with a continuous backup and sample restores does.
 pub(crate) fn save_base(server: &Server, place: &Place, name: &str) {
     let origin = Some(place.origin.clone().unwrap_or_else(|| origin("ns/db")));
-    let base = Snapshot { origin, content: Content::Base { has_hash: true }, ..place.snapshot(server.client, name, name) };
+    let base = Snapshot {
+        origin,
+        content: Content::Base { has_hash: true },
+        ..place.snapshot(server.client, name, name)
+    };
     place.run(&Task::Snapshot(base)).message().unwrap();
 }
 
@@ -126,7 +131,9 @@ fn keep_from(revision: i64, time: &str) -> KeepFrom {
 /// Deletes the snapshot `0` and the segments before `keep_from`, if the snapshot `newest` is there.
 fn expire(place: &Place, newest: Option<&str>, keep_from: KeepFrom) -> Result<String, String> {
     let newest = newest.map(|name| Newest { file: place.file(name), uid: None, bytes: None });
-    place.run(&Task::Delete(Delete { newest, keep_from: Some(keep_from), ..place.deletion("0", "0", "") })).message()
+    place
+        .run(&Task::Delete(Delete { newest, keep_from: Some(keep_from), ..place.deletion("0", "0", "") }))
+        .message()
 }
 
 pub(crate) async fn put(server: &Server, key: &str, value: &str) -> i64 {

@@ -5,7 +5,9 @@ use std::fs;
 use super::{
     bucket::Store,
     server::{Server, version},
-    support::{Folder, check, delete, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume},
+    support::{
+        Folder, check, delete, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume,
+    },
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,9 +65,10 @@ async fn a_missing_or_wrong_key_and_a_damaged_file_are_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_stored_in_clear_for_lack_of_a_good_recipient() {
     let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
-    for (recipients, cause) in
-        [(vec![], "needs recipients"), (vec!["AGE-SECRET-KEY-1ABC".to_owned()], "recipient 1 is not a public key")]
-    {
+    for (recipients, cause) in [
+        (vec![], "needs recipients"),
+        (vec!["AGE-SECRET-KEY-1ABC".to_owned()], "recipient 1 is not a public key"),
+    ] {
         let mut place = packed_for(volume(&folder.0, ""), &[]);
         place.packing.recipients = Some(recipients);
         let refused = save(&server, &place, "one", "uid-1").unwrap_err();

@@ -57,8 +57,10 @@ async fn its_pods_take_and_restore_a_snapshot_on_a_volume_and_in_s3() {
         (s3.with("S3_CA_FILE", ca.to_str().unwrap()), "s3", "S3_KEY", "verified"),
         (s3.with("S3_INSECURE_SKIP_TLS_VERIFY", "true"), "s3", "S3_KEY", "unverified"),
     ] {
-        let (said, file) = (save(&server, &pod.with(variable, path), kind).unwrap(), format!("{path}/one.db"));
-        let root = if kind == "s3" { "s3://backups".to_owned() } else { format!("file://{}", folder.0.display()) };
+        let (said, file) =
+            (save(&server, &pod.with(variable, path), kind).unwrap(), format!("{path}/one.db"));
+        let root =
+            if kind == "s3" { "s3://backups".to_owned() } else { format!("file://{}", folder.0.display()) };
         assert!(said.starts_with(&format!("snapshot uploaded: uri=\"{root}/{file}\" size=")), "{said}");
         let restored = Server::new(version("3.6"), "b", &[]);
         restore(&restored, &pod.with(variable, &file)).unwrap();
@@ -73,8 +75,11 @@ async fn a_pod_of_an_earlier_release_of_ours_is_refused_before_it_writes() {
     assert!(refused.contains("another version of the operator") && files(&folder.0).is_empty(), "{refused}");
 
     save(&server, &mounting(&folder), "pvc").unwrap();
-    let (restored, pod) = (Server::new(version("3.6"), "b", &[]), mounting(&folder).with("PVC_SUBPATH", "one.db"));
-    for (variable, value) in [("RESTORE_CLIENT_TLS", "None"), ("RESTORE_REVISION", "5"), ("RESTORE_TARGET", "2")] {
+    let (restored, pod) =
+        (Server::new(version("3.6"), "b", &[]), mounting(&folder).with("PVC_SUBPATH", "one.db"));
+    for (variable, value) in
+        [("RESTORE_CLIENT_TLS", "None"), ("RESTORE_REVISION", "5"), ("RESTORE_TARGET", "2")]
+    {
         let refused = restore(&restored, &pod.with(variable, value)).unwrap_err();
         assert!(refused.contains("another version of the operator"), "{variable}: {refused}");
         assert!(files(&restored.data()).is_empty(), "{variable}");

@@ -6,7 +6,9 @@ use std::{collections::BTreeMap, fs};
 
 use etcd_client::{Client, GetOptions, PutOptions};
 use etcd_operator_etcd::{ClusterAccess, Entry};
-use etcd_operator_task::{Artifact, Cause, ClientTlsMode, Content, ExistingKeys, Origin, RestorePrefix, Snapshot, Task};
+use etcd_operator_task::{
+    Artifact, Cause, ClientTlsMode, Content, ExistingKeys, Origin, RestorePrefix, Snapshot, Task,
+};
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -217,7 +219,8 @@ async fn an_interrupted_restore_is_finished_by_the_next_try_unless_a_later_one_t
     let etcd = Shared::with_small_requests().await;
     etcd.interrupt("b", "/b/", &[]).await;
     etcd.interrupt("bc", "/bc/", &[REPLACE]).await;
-    for (uid, prefix, existing) in [("b", "/b/", ExistingKeys::Refuse), ("bc", "/bc/", ExistingKeys::Replace)] {
+    for (uid, prefix, existing) in [("b", "/b/", ExistingKeys::Refuse), ("bc", "/bc/", ExistingKeys::Replace)]
+    {
         let before = etcd.revision().await;
         let full: [Change<'_>; 2] = [SMALL_REQUESTS, &|task| task.limits.database = 1_000];
         fails(etcd.restore(uid, prefix, &full), &["status: 1", "quotaBackendBytes"]);
@@ -305,7 +308,8 @@ async fn copies_are_refused_before_the_cluster_reaches_its_quota() {
         // Makes etcd commit, so that it reports the size that its file has.
         etcd.client.maintenance_client().hash().await.unwrap();
         let before = etcd.revision().await;
-        let outcome = etcd.restore(&n.to_string(), &format!("/{n}/"), &[&|task| task.limits.database = 4_000_000]);
+        let outcome =
+            etcd.restore(&n.to_string(), &format!("/{n}/"), &[&|task| task.limits.database = 4_000_000]);
         if let Err(why) = outcome {
             assert!(n > 0 && why.contains("quotaBackendBytes"), "{n}: {why}");
             assert!(why.contains("Nothing was changed") && etcd.revision().await == before, "{why}");
@@ -325,12 +329,10 @@ async fn values_at_the_request_limit_come_back_with_authentication_on() {
     etcd.client.auth_enable().await.unwrap();
     etcd.password = "secret";
     etcd.save("/a/").unwrap();
-    let without_login = restore_prefix(&volume(&etcd.folder.0, ""), etcd.request("r", "/b/", &[SMALL_REQUESTS]));
+    let without_login =
+        restore_prefix(&volume(&etcd.folder.0, ""), etcd.request("r", "/b/", &[SMALL_REQUESTS]));
     fails(read_artifact(&without_login), &["authentication failed"]);
-    fails(
-        etcd.restore("r", "/longer/", &[SMALL_REQUESTS]),
-        &["maxRequestBytes", "Nothing was changed"],
-    );
+    fails(etcd.restore("r", "/longer/", &[SMALL_REQUESTS]), &["maxRequestBytes", "Nothing was changed"]);
     etcd.restore("r", "/b/", &[SMALL_REQUESTS]).unwrap();
     let endpoint = format!("--endpoints={}", etcd.server.client);
     etcd.server.tool("etcdctl", &[&endpoint, "--user=root:secret", "auth", "disable"]);

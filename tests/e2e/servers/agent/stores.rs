@@ -24,7 +24,15 @@ async fn secrets_endpoints_and_buckets_work_as_people_type_them() {
     let in_bucket = |name: &str| usual.with_s3(|s3| s3.bucket = name.into());
     let in_region = usual.with_s3(|s3| s3.region = Some(" us-east-1\n".into()));
     let mut cases = vec![
-        (&plain, usual.with_all(&[(id, "key\n"), (secret, "secret\n"), (AWS_SESSION_TOKEN, "\n"), (STORE_CA, "\n")])),
+        (
+            &plain,
+            usual.with_all(&[
+                (id, "key\n"),
+                (secret, "secret\n"),
+                (AWS_SESSION_TOKEN, "\n"),
+                (STORE_CA, "\n"),
+            ]),
+        ),
         (&plain, in_region.with_all(&[(id, "\u{feff}key\r\n"), (secret, " secret \r\n")])),
         (&tls, secure.with(STORE_CA, &format!("\n  {}", tls.ca.replace('\n', " \r\n  ")))),
         (&plain, usual.clone()),
@@ -38,7 +46,8 @@ async fn secrets_endpoints_and_buckets_work_as_people_type_them() {
         cases.push((&plain, usual.with_endpoint(&format!("http://[::ffff:127.0.0.1]:{port}"))));
     }
     for (n, (store, place)) in cases.into_iter().enumerate() {
-        let said = save(&server, &place, &n.to_string(), "uid-1").unwrap_or_else(|why| panic!("{place:?}: {why}"));
+        let said =
+            save(&server, &place, &n.to_string(), "uid-1").unwrap_or_else(|why| panic!("{place:?}: {why}"));
         assert!(said.contains(&format!("uri=\"s3://backups/{n}.db\"")), "{said}");
         assert!(store.store.file(&format!("{n}.db")).exists(), "{place:?}");
         delete(&place, &n.to_string(), "uid-1", "").unwrap();
@@ -130,10 +139,16 @@ async fn a_setting_that_cannot_work_is_named_and_no_secret_is_shown() {
         (place.at("a/../../b"), "must not have \"..\""),
         (place.at("s3://other/a"), "names the bucket \"other\""),
         (place.at(&long), "too long"),
-        (place.with("HTTPS_PROXY", "socks5://me:hunter2@127.0.0.1"), "HTTPS_PROXY is not the URL of an HTTP proxy"),
+        (
+            place.with("HTTPS_PROXY", "socks5://me:hunter2@127.0.0.1"),
+            "HTTPS_PROXY is not the URL of an HTTP proxy",
+        ),
     ] {
         let said = delete(&wrong, "one", "uid-1", "").unwrap_err();
-        assert!(said.contains(why) && !said.contains("hunter2") && !said.contains("crashed"), "{why}: {said}");
+        assert!(
+            said.contains(why) && !said.contains("hunter2") && !said.contains("crashed"),
+            "{why}: {said}"
+        );
     }
 }
 

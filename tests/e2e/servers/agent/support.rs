@@ -1,11 +1,16 @@
 //! The agent's tasks, and a cluster whose data the agent saves and restores.
 
-use std::{fs, path::{Path, PathBuf}, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use etcd_client::{GetOptions, PutOptions};
 pub(crate) use etcd_operator_task::variables::{PASSWORD, USERNAME};
 use etcd_operator_task::{
-    Artifact, Content, ExistingKeys, Limits, Member, Outcome, Packing, RestorePrefix, Restored, Snapshot, Task, Verify,
+    Artifact, Content, ExistingKeys, Limits, Member, Outcome, Packing, RestorePrefix, Restored, Snapshot,
+    Task, Verify,
 };
 pub(crate) use etcd_operator_test_support::agent::*;
 
@@ -18,8 +23,12 @@ pub(crate) fn key(name: &str) -> String {
 
 /// The same destination, compressed and encrypted for these keys.
 pub(crate) fn packed_for(place: Place, keys: &[&str]) -> Place {
-    let public = |name: &&str| shell(Path::new("/"), &format!("age-keygen -y {}", key(name))).trim().to_owned();
-    Place { packing: Packing { compressed: true, recipients: Some(keys.iter().map(public).collect()) }, ..place }
+    let public =
+        |name: &&str| shell(Path::new("/"), &format!("age-keygen -y {}", key(name))).trim().to_owned();
+    Place {
+        packing: Packing { compressed: true, recipients: Some(keys.iter().map(public).collect()) },
+        ..place
+    }
 }
 
 /// Runs a script in `folder`, and returns what it wrote.
@@ -43,7 +52,13 @@ pub(crate) fn save_prefix(server: &Server, place: &Place, name: &str, uid: &str)
 pub(crate) fn member(server: &Server) -> Member {
     fs::create_dir_all(server.data()).unwrap();
     let (name, peer_urls) = (server.name.clone(), server.peer_url.0.clone());
-    Member { data_dir: server.data(), name, initial_cluster: server.itself(), token: "restored".into(), peer_urls }
+    Member {
+        data_dir: server.data(),
+        name,
+        initial_cluster: server.itself(),
+        token: "restored".into(),
+        peer_urls,
+    }
 }
 
 /// With the programs of etcd's image, unless the place names others.

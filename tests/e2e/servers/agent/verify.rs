@@ -31,7 +31,8 @@ async fn a_snapshot_of_each_minor_version_with_authentication_passes_without_its
             Command::new(server.beside("etcdutl")).args(["snapshot", "status"]).arg(file).output().unwrap();
         assert!(status.status.success(), "{minor}: {status:?}");
 
-        let said = verify(minor, &volume(&folder.0, "prod"), "one", |task| task.checksum = Some(sum)).unwrap();
+        let said =
+            verify(minor, &volume(&folder.0, "prod"), "one", |task| task.checksum = Some(sum)).unwrap();
         assert!(said.contains("prod/one.db is verified"), "{minor}: {said}");
     }
 }
@@ -40,7 +41,9 @@ async fn a_snapshot_of_each_minor_version_with_authentication_passes_without_its
 async fn a_snapshot_with_a_right_hash_fails_if_it_was_replaced_or_etcd_cannot_serve_it() {
     let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
     let place = volume(&folder.0, "");
-    let fails = |name: &str, sum: Option<String>| verify("3.6", &place, name, |task| task.checksum = sum).unwrap_err();
+    let fails = |name: &str, sum: Option<String>| {
+        verify("3.6", &place, name, |task| task.checksum = sum).unwrap_err()
+    };
     fill(&server, 20).await;
     let sum = checksum(&save(&server, &place, "one", "uid-1").unwrap());
 

@@ -134,9 +134,10 @@ mod tests {
 
     #[tokio::test]
     async fn objects_that_promise_more_than_the_store_has_are_named() {
-        let settings = etcd_operator_backup::Settings::of_directory(
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/backups-v1-users"),
-        );
+        let settings = etcd_operator_backup::Settings::of_directory(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../tests/fixtures/backups-v1-users"
+        ));
         let (catalog, found) = read(&settings).await.unwrap();
         let problems_at = |then: &str, name: &str, artifact: Value, to: i64| {
             let spec = json!({"clusterRef": {"name": "db"}, "destination": {"gcs": {"bucket": "b"}, "compression": "Zstd"}});

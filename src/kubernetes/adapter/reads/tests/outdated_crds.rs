@@ -29,7 +29,8 @@ async fn a_dropped_field_halts_the_cluster_without_a_write_loop_until_the_crds_a
         let (mut writes, mut decision) = (0, ClusterDecision::Settled);
         for _ in 0..times {
             tokio::time::sleep(Duration::from_secs(10)).await;
-            let s = ClusterMemory::new(Time(0), None).situation(&observe(&kubernetes, &key), Time(0)).unwrap();
+            let s =
+                ClusterMemory::new(Time(0), None).situation(&observe(&kubernetes, &key), Time(0)).unwrap();
             if let Some(write) = kubernetes.write_status(&key, &s.cluster, &report(&s), Time(0)) {
                 write.await.unwrap();
                 writes += 1;
@@ -40,7 +41,9 @@ async fn a_dropped_field_halts_the_cluster_without_a_write_loop_until_the_crds_a
     };
     let (writes, decision) = reconcile(30).await;
     assert_eq!(writes, 2, "the write that loses a field, and the one that reports the halt");
-    let ClusterDecision::Halt { reason: Reason::CrdsOutdated, facts } = decision else { panic!("{decision:?}") };
+    let ClusterDecision::Halt { reason: Reason::CrdsOutdated, facts } = decision else {
+        panic!("{decision:?}")
+    };
     assert!(facts.contains("EtcdCluster.status.drift"), "{facts}");
     assert!(api.get(CLUSTER).unwrap()["status"]["conditions"].to_string().contains("CrdsOutdated"));
 

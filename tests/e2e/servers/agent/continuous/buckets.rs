@@ -184,7 +184,8 @@ async fn two_recorders_share_a_chain_only_if_the_store_refuses_a_taken_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recorder_takes_up_new_keys_without_a_restart_and_stores_what_has_waited() {
     let (store, mount) = (Store::start(false).await, Folder::new());
-    let mounted = MountedCredentials { folder: mount.0.clone(), variables: vec![variables::AWS_SECRET_KEY.into()] };
+    let mounted =
+        MountedCredentials { folder: mount.0.clone(), variables: vec![variables::AWS_SECRET_KEY.into()] };
     // As if the Secret were deleted, which must not end the keys in use.
     let (server, mut recorder) = begin_with(&store.at("prod"), |task| task.credentials = Some(mounted)).await;
     let process = recorder.process.id();

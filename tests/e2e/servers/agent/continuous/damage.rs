@@ -98,7 +98,8 @@ async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_retention_keeps
 
     let entry: Value = serde_json::from_str(&shell(&folder.0, "cat prod/catalog/3.*")).unwrap();
     let taken = entry["takenAt"].as_str().unwrap();
-    let expire = |keep_from| expire(&place, Some("3"), KeepFrom { file: place.file("3"), ..keep_from }).unwrap();
+    let expire =
+        |keep_from| expire(&place, Some("3"), KeepFrom { file: place.file("3"), ..keep_from }).unwrap();
     assert!(expire(KeepFrom { timeline: "other".into(), ..keep_from(4, taken) }).contains("and 0 segments"));
     // As after the cluster has gone back: the snapshot has a higher revision than the segments that came after it.
     assert!(expire(keep_from(9, "2000-01-01T00:00:00Z")).contains("and 0 segments"));

@@ -167,7 +167,8 @@ async fn restores_equal_reads(minor: &str) {
     save_base(&servers[0], &place, "2");
     for (previous, name) in [("0", "1"), ("1", "2"), ("0", "2")] {
         let place = place.with_keys(key("old"));
-        let said = verify(minor, &place, name, |task| task.previous_file = Some(place.file(previous))).unwrap();
+        let said =
+            verify(minor, &place, name, |task| task.previous_file = Some(place.file(previous))).unwrap();
         assert!(said.contains("with the hash that the cluster computed"), "{said}");
     }
 }

@@ -80,11 +80,13 @@ async fn a_recorded_spec_keeps_its_data_from_a_cluster_without_mtls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_undo_ends_and_keeps_a_later_write() {
     let sample = format!("{FIXTURES}/stored/ff226816/undo");
-    let server = start_restored(version("3.6"), &volume(sample.as_ref(), "interrupted.db.zst")).await.unwrap();
+    let server =
+        start_restored(version("3.6"), &volume(sample.as_ref(), "interrupted.db.zst")).await.unwrap();
     // The progress names its source by this path.
     let place = volume("/proc/self/cwd".as_ref(), "before.db.zst");
     let place = place.with("UNDER", &format!("/usr/bin/env --chdir='{sample}'"));
-    let task = RestorePrefix { existing_keys: ExistingKeys::Replace, ..undo::request(&server, &place, 1, "/a/") };
+    let task =
+        RestorePrefix { existing_keys: ExistingKeys::Replace, ..undo::request(&server, &place, 1, "/a/") };
     read_artifact(&restore_prefix(&place, task)).unwrap();
     let mut all = read(&server.raw().await, 0).await.unwrap();
     all.retain(|pair| pair.0.starts_with(b"/a/"));

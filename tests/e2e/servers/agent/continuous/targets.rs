@@ -52,7 +52,8 @@ async fn a_restore_states_the_time_of_its_data_and_whether_its_users_are_older()
     save_base(&server, &place, "0");
     run("put a 1");
     let before = recorder.reaches(2).await;
-    let restore = |target| report_restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), &place.to(target));
+    let restore =
+        |target| report_restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), &place.to(target));
     for restored in ["latest", "2"].map(restore) {
         let said = restored.message;
         assert!(said.starts_with("revision 2 (20") && said.contains("roles are those of 20"), "{said}");

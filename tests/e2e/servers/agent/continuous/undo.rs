@@ -98,7 +98,8 @@ fn model(mut state: State, saved: &State, prefix: &str, replaces: bool, leases: 
 /// Kills the agent after `patience` seconds, and each next one later, until one ends by itself. Returns its changes.
 fn restore_with_crashes(place: &Place, task: &RestorePrefix, mut patience: f64) -> Changes {
     loop {
-        let attempt = restore_prefix(&place.with("UNDER", &format!("timeout -s KILL {patience}")), task.clone());
+        let attempt =
+            restore_prefix(&place.with("UNDER", &format!("timeout -s KILL {patience}")), task.clone());
         if attempt.output.status.success() {
             return read_artifact(&attempt).unwrap().changes.unwrap();
         }
@@ -167,7 +168,8 @@ async fn a_deletion_that_etcd_has_compacted_is_found_in_the_backup_and_stays() {
         client.delete(key, None).await.unwrap();
     }
     client.compact(put(&server, "/a/later", "1").await, None).await.unwrap();
-    let attempt = restore_prefix(&place, replacing(&server, &place.to(&target.to_string()), 1, "/a/", target + 1));
+    let attempt =
+        restore_prefix(&place, replacing(&server, &place.to(&target.to_string()), 1, "/a/", target + 1));
     let keys = Vec::from_iter(state(&client).await.1.into_keys());
     assert_eq!(keys, [&b"/a/by-mistake"[..], b"/a/later"], "{attempt:?}");
 }
@@ -208,15 +210,15 @@ async fn a_restored_prefix_equals_the_model() {
         let existing_keys = if replaces { ExistingKeys::Replace } else { ExistingKeys::Keep };
         let task = RestorePrefix { existing_keys, ..replacing(&server, &point, round, prefix, begun) };
         let mut expected = model(before.clone(), &saved, prefix, replaces, &work.leases);
-        let counted = restore_with_crashes(&point, &RestorePrefix { is_dry_run: true, ..task.clone() }, 120.0);
+        let counted =
+            restore_with_crashes(&point, &RestorePrefix { is_dry_run: true, ..task.clone() }, 120.0);
         let returned = expected.keys().filter(|key| !before.contains_key(*key)).count();
         let differing = expected.iter().filter(|(key, now)| before.get(*key) != Some(now)).count();
         let counts = [returned, differing - returned, before.len() + returned - expected.len()];
         assert_eq!([counted.returned, counted.changed, counted.deleted], counts.map(|count| count as u64));
         assert_eq!(state(&work.client).await.0, begun, "a dry run has written");
 
-        let restore =
-            tokio::task::spawn_blocking(move || restore_with_crashes(&point, &task, patience));
+        let restore = tokio::task::spawn_blocking(move || restore_with_crashes(&point, &task, patience));
         let written = work.write_during(&restore).await;
         let changes = restore.await.unwrap();
         for (key, value) in &written {

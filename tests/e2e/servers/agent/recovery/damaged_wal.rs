@@ -87,7 +87,8 @@ impl LastCopy {
     /// Recovers, and checks that the member serves alone, with its IDs and all keys. Returns the agent's log, and whether it
     /// has repaired the WAL.
     async fn recover(&mut self, fault: &str) -> (String, bool) {
-        let (case, Attempt { output, outcome }) = (format!("etcd {}, {fault}", self.minor), Attempt::run(self.agent()));
+        let (case, Attempt { output, outcome }) =
+            (format!("etcd {}, {fault}", self.minor), Attempt::run(self.agent()));
         let log = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
         assert!(output.status.success(), "{case}: {log}");
         let Some(Outcome::Raised { has_repaired_wal, .. }) = outcome else { panic!("{case}: {outcome:?}") };

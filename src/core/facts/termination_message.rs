@@ -1,4 +1,4 @@
-//! Classifies etcd's termination message, and reads that of a restore.
+//! Classifies etcd's termination message.
 //!
 //! Only unambiguous messages count as data loss, because the member is replaced for them. All others are first left to the
 //! user.
@@ -18,26 +18,8 @@ pub enum Cause {
     Unknown,
 }
 
-/// Precedes the size in the termination message of a restore.
-const RESTORED: &str = ". Bytes in the database: ";
-
-/// The termination message of a restore that has done `what`, and left a database of this size.
-pub fn of_restore(what: &str, bytes: u64) -> String {
-    format!("{what}{RESTORED}{bytes}")
-}
-
 /// The exit code of a restore that every further attempt would end with too. It is `EX_DATAERR` of sysexits.h.
 pub const UNRESTORABLE: u8 = 65;
-/// Begins the message of a recovery's Pod if the member continues from its database, with a new WAL.
-pub const AFTER_WAL_REPAIR: &str = "after a repair of the WAL";
-
-/// In the message of a restore whose users are older than its keys.
-pub const OLDER_USERS: &str = "Later changes of users, passwords or roles are missing";
-
-/// The size in a message from [`of_restore`].
-pub fn restored_bytes(message: &str) -> Option<u64> {
-    message.rsplit_once(RESTORED)?.1.parse().ok()
-}
 
 /// Errors of the operating system. They come first, because etcd prefixes them with the operation that failed.
 const SYSTEM_ERRORS: &[(&str, Cause)] = &[
