@@ -99,7 +99,10 @@ fn next(s: &MemberSituation) -> MemberDecision {
 fn halted(s: &MemberSituation) -> Option<MemberDecision> {
     let Owner::Present { halt_reason: Some(reason), .. } = s.owner else { return None };
     let keep = || KEPT.iter().filter(|_| is_kept(s)).find_map(|check| check(s));
-    Some(join::record(s, None).or_else(keep).unwrap_or(wait(reason)))
+    // Outdated CRDs may drop a part of the record each time, and a new Pod would then never get its voter label.
+    let first = (reason == Reason::CrdsOutdated).then(keep).flatten();
+    let first = first.filter(|decision| matches!(decision, MemberDecision::Act(_)));
+    Some(first.or_else(|| join::record(s, None)).or_else(keep).unwrap_or(wait(reason)))
 }
 
 /// Whether the cluster is halted, and this member certainly belongs to it.

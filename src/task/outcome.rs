@@ -148,6 +148,12 @@ impl Outcome {
             return Some(Self::Restored(Restored { message, database_bytes, has_older_users }));
         }
         let (cause, message) = match serde_json::from_str(text).ok()? {
+            Untyped::Failed(message) if message.starts_with("cannot read the cluster's database") => {
+                (Cause::EtcdUnreadable, message)
+            }
+            Untyped::Refused(message) if message.starts_with("the restore has expired") => {
+                (Cause::Expired, message)
+            }
             Untyped::Failed(message) => (Cause::Transient, message),
             Untyped::Refused(message) => (Cause::Permanent, message),
         };
@@ -175,6 +181,15 @@ mod tests {
         let failed = |cause| Some(Outcome::Failed(Error { cause, message: "why".into() }));
         assert_eq!(Outcome::read(r#"{"failed":"why"}"#), failed(Cause::Transient));
         assert_eq!(Outcome::read(r#"{"refused":"why"}"#), failed(Cause::Permanent));
+        for (text, cause) in [
+            (r#"{"failed":"cannot read the cluster's database: timed out"}"#, Cause::EtcdUnreadable),
+            (r#"{"refused":"the restore has expired and never acts"}"#, Cause::Expired),
+        ] {
+            assert!(
+                matches!(Outcome::read(text), Some(Outcome::Failed(error)) if error.cause == cause),
+                "{text}"
+            );
+        }
         let stored = Artifact { uri: "s3://b/a.db".into(), keys: Some(2), ..Artifact::default() };
         let text = r#"{"stored":{"uri":"s3://b/a.db","revision":null,"keys":2}}"#;
         assert_eq!(Outcome::read(text), Some(Outcome::Stored(stored)));

@@ -598,7 +598,7 @@ reasons! {
     /// changes, but still recreates missing Pods.
     ///
     /// [Apply the CRDs](upgrading.md) of the operator's release. Reconciliation resumes within a minute.
-    Warning CrdsOutdated [Halt, ReplacesPods],
+    Warning CrdsOutdated [Stalls, Halt, ReplacesPods],
 
     // A member's volume and Pod.
 

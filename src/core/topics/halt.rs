@@ -72,7 +72,7 @@ impl Halt<'_> {
             ),
             Self::Unexplained(listed) => unexplained_message(s, listed),
             Self::CrdsOutdated { field } => format!(
-                "the API server drops {field}, because the CRDs are older than the operator. All changes have stopped, but missing Pods are recreated. Apply the CRDs of the operator's release, which are in deploy/crds. Reconciliation then resumes within a minute"
+                "the API server drops {field}, because the CRDs are older than the operator. All changes and repairs have stopped, except that missing Pods are recreated outside a recovery. Apply the CRDs of the operator's release, which are in deploy/crds. Reconciliation then resumes within a minute"
             ),
         };
         (reason, message)

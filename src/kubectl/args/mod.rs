@@ -126,7 +126,7 @@ pub enum Command {
         /// The cluster.
         #[command(flatten)]
         arg: ClusterArg,
-        /// Defragment even if a volume may fill up
+        /// Defragment even if a volume may fill up. With --pod, also while an EtcdDefrag runs
         #[arg(long)]
         force: bool,
     },

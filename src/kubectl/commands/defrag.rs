@@ -93,7 +93,7 @@ async fn defragment(
         Ok(_) => format!("EtcdDefrag {name} is withdrawn"),
         Err(_) => format!("EtcdDefrag {name} stays. To withdraw it, run kubectl delete etcddefrag {name}"),
     };
-    Err(with_way_out(Failure::refused(format!("{why}\n{fate}"))))
+    Err(Failure::refused(format!("{why}\n{fate}")))
 }
 
 fn build(cluster: &EtcdCluster, force: bool) -> EtcdDefrag {

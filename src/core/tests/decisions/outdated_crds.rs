@@ -56,3 +56,17 @@ fn a_lost_pod_is_replaced_unless_another_halt_forbids_that() {
     s.members[0].member.recorded.member_id = Some(id(9));
     assert!(!replaces(&s), "etcd lists another member at its URL");
 }
+
+#[test]
+fn a_new_pod_gets_its_voter_label_although_a_part_of_its_record_is_never_stored() {
+    let mut m = healthy(3).members.remove(1);
+    let Presence::Present(pod) = &mut m.pod else { unreachable!() };
+    (pod.voter_label, pod.data_dir) = (false, Some("/var/lib/etcd/dropped".into()));
+    let mut s = situation(m);
+    s.owner = Owner::Present { cluster_id: Some(CLUSTER), halt_reason: Some(Reason::CrdsOutdated) };
+    let decision = member::decide(&s);
+    assert!(
+        matches!(decision, MemberDecision::Act(MemberAction::PatchPod { voter_label: true, .. })),
+        "{decision:?}"
+    );
+}

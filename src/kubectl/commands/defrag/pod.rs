@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, EtcdOptions, Reason, StorageMedium, bytes, conditions, names,
+    DefragPhase, EtcdCluster, EtcdDefrag, EtcdMember, EtcdOptions, Reason, StorageMedium, bytes, conditions,
+    names,
 };
 use etcd_operator_core::{disk, etcd::EtcdFailure};
 use etcd_operator_etcd::{EtcdReads as _, EtcdWrites as _};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::ResourceExt as _;
+use kube::{ResourceExt as _, api::ListParams};
 
 use crate::{
     connect::{Kubernetes, Selection, Voter, qualified_name, request},
@@ -39,14 +40,39 @@ pub(super) async fn run(kubernetes: &Kubernetes, pod: &str, force: bool) -> Resu
         Failure::refused(format!("{pod} is not a voter of {}. Nothing was changed", selection.name()))
     })?;
     if !force {
+        check_no_etcd_defrag(kubernetes, cluster).await?;
         check_room(kubernetes, &selection, voter).await?;
     }
-    if let Some(transferee) = selection.rank_transferees(&voters).first().filter(|_| voter.leads) {
+    if voter.leads && voters.len() > 1 {
+        let transferees = selection.rank_transferees(&voters);
+        let transferee = transferees.first().ok_or_else(|| {
+            Failure::refused(format!(
+                "{pod} is the leader, and no other voter is known to reach a quorum without it. Nothing was changed. If one does, name it in kubectl etcd move-leader --to"
+            ))
+        })?;
         etcd.move_leader(&voter.target, transferee.status.member_id).await?;
     }
     progress::show(format!("defragmenting {pod}, {}", size(voter.status.db_size)));
     etcd.defragment(&voter.target, DEFRAG_TIMEOUT).await?;
     wait_until_serving(&selection, voter).await
+}
+
+/// Refuses while the operator defragments the cluster. Between two of its members, all voters serve.
+async fn check_no_etcd_defrag(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Result<(), Failure> {
+    let api = kubernetes.api::<EtcdDefrag>(&cluster.namespace().unwrap_or_default());
+    // The command needs no right to list them.
+    let all = request("listing EtcdDefrags", api.list(&ListParams::default())).await;
+    find_running(all.iter().flat_map(|list| &list.items), cluster).map_or(Ok(()), |name| {
+        Err(Failure::refused(format!(
+            "EtcdDefrag {name} is running, and two members must not be down at once. Wait for it. If no operator runs, add --force"
+        )))
+    })
+}
+
+fn find_running<'a>(mut all: impl Iterator<Item = &'a EtcdDefrag>, cluster: &EtcdCluster) -> Option<String> {
+    let runs =
+        |it: &EtcdDefrag| it.status.as_ref().is_some_and(|status| status.phase == Some(DefragPhase::Running));
+    all.find(|it| it.spec.cluster_ref.name == cluster.name_any() && runs(it)).map(EtcdDefrag::name_any)
 }
 
 /// Refuses if the defragmentation may fill the member's volume.
@@ -145,6 +171,15 @@ mod tests {
         };
         assert!(check("True", "Scaling").is_err());
         assert!(check("False", "DeadlineExceeded").is_err());
+    }
+
+    #[test]
+    fn only_a_running_etcd_defrag_of_the_same_cluster_is_in_the_way() {
+        let all: [EtcdDefrag; 3] = [("done", "db", "Complete"), ("foreign", "other", "Running"), ("own", "db", "Running")].map(|(name, cluster, phase)| {
+            from_value(json!({"metadata": {"name": name}, "spec": {"clusterRef": {"name": cluster}}, "status": {"phase": phase}})).unwrap()
+        });
+        assert_eq!(find_running(all[..2].iter(), &healthy().cluster), None);
+        assert_eq!(find_running(all.iter(), &healthy().cluster).as_deref(), Some("own"));
     }
 
     #[test]
