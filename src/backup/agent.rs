@@ -37,8 +37,9 @@ pub fn main() -> ExitCode {
             ));
         }
         "wait-to-join" => return exit_code(report(&log, wait_to_join(arguments.concat().into()))),
-        other => Err(Failure::Permanent(format!(
-            "the command {other:?} is not one of run, wait-to-join, install-tools, snapshot-agent and restore-agent"
+        other => Err(Failure::Transient(format!(
+            "the command {other:?} is not one of run, wait-to-join, install-tools, snapshot-agent and restore-agent. Perhaps {}",
+            go_operator::OTHER_VERSION
         ))),
     };
     let final_code = match task {

@@ -9,12 +9,22 @@ use crate::{environment::Environment, failure::Failure};
 pub(crate) const SNAPSHOT: &str = "snapshot-agent";
 pub(crate) const RESTORE: &str = "restore-agent";
 
+/// The message for a Pod that the agent of another version was meant for. Its image's tag has moved.
+pub(crate) const OTHER_VERSION: &str = "another version of the operator has created this Pod. Delete the Pod";
+
+/// The Pods of ff226816 had the same commands. Ignoring these of their variables would give wrong data.
+const OWN_VARIABLES: [&str; 5] = [
+    "CLUSTER_CLIENT_TLS",
+    "RESTORE_CLIENT_TLS",
+    "RESTORE_TARGET",
+    "RESTORE_REVISION",
+    "RESTORE_ROOT_PASSWORD",
+];
+
 /// Reads the task of the command [`SNAPSHOT`] or [`RESTORE`].
 pub(crate) fn read_task(command: &str, environment: &Environment) -> Result<Task, Failure> {
-    // Our own Pods once had these commands. If their image's tag has moved, ignoring their settings would give wrong data.
-    if environment.all().any(|(name, _)| name == "CLUSTER_CLIENT_TLS" || name.starts_with("RESTORE_")) {
-        let why = "another version of the operator has created this Pod. Delete the Pod";
-        return Err(Failure::Transient(why.to_owned()));
+    if OWN_VARIABLES.iter().any(|name| environment.get(name).is_some()) {
+        return Err(Failure::Transient(OTHER_VERSION.to_owned()));
     }
     let get = |name: &str| environment.get(name);
     let need =

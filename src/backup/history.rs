@@ -132,7 +132,7 @@ fn reaches(point: Point, since: Target) -> bool {
 }
 
 impl History {
-    /// Finds the chains in the folder that `settings` name. With `RESTORE_CLUSTER`, only those of that cluster count.
+    /// Finds the chains in the folder that `settings` name.
     ///
     /// # Errors
     /// If the folder cannot be read, has no continuous backup, or has those of several clusters.

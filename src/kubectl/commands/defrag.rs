@@ -60,6 +60,9 @@ async fn defragment(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let with_way_out = |failure: Failure| {
+        if cluster.spec.replicas == 0 || cluster.metadata.deletion_timestamp.is_some() {
+            return failure;
+        }
         Failure::refused(format!(
             "{failure}\nWithout the operator, defragment one member at a time with --pod"
         ))

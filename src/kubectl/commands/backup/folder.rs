@@ -135,6 +135,15 @@ pub(in crate::commands) fn source(
     location(url, &or_variables(url, store, |name| variable(name).filter(|_| !has_flags)), secret)
 }
 
+/// Reads the file of `--store-ca`.
+pub(super) fn read_ca(file: &Path) -> Result<String, Failure> {
+    let text = String::from_utf8_lossy(&fs::read(file).map_err(Failure::file(file))?).into_owned();
+    if text.contains("-----BEGIN CERTIFICATE-----") {
+        return Ok(text);
+    }
+    Err(Failure::refused(format!("{} has no certificate in PEM. Save it as ASCII", file.display())))
+}
+
 /// The settings for this folder, with the credentials of this process.
 pub(in crate::commands) fn settings(
     folder: &str,
@@ -161,7 +170,7 @@ pub(in crate::commands) fn settings(
     };
     settings.cluster = cluster;
     if let Some(file) = store_ca {
-        settings.environment.set(variables::STORE_CA, fs::read_to_string(file).map_err(Failure::file(file))?);
+        settings.environment.set(variables::STORE_CA, read_ca(file)?);
     }
     Ok(settings)
 }
@@ -202,6 +211,16 @@ mod tests {
         ] {
             assert_eq!(chosen(flags, set), wanted);
         }
+    }
+
+    #[test]
+    fn a_ca_in_utf_16_is_refused_with_its_cause() {
+        let (file, pem) =
+            (tempfile::NamedTempFile::new().unwrap(), "\u{feff}-----BEGIN CERTIFICATE-----\r\n");
+        fs::write(&file, pem).unwrap();
+        assert_eq!(read_ca(file.path()).unwrap(), pem);
+        fs::write(&file, Vec::from_iter(pem.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+        assert!(read_ca(file.path()).unwrap_err().to_string().contains("Save it as ASCII"));
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! Reads, from this machine, a store that a cluster's objects name.
 
-use std::fs;
-
 use etcd_operator_api::{CaSecretRef, SnapshotLocation};
 use etcd_operator_backup::{Environment, PrivateKeys, Settings};
 use etcd_operator_task::{Store, Trust, variables};
@@ -56,7 +54,7 @@ pub(in crate::commands) async fn settings(
         }
     }
     if let Some(file) = store_ca {
-        settings.environment.set(variables::STORE_CA, fs::read_to_string(file).map_err(Failure::file(file))?);
+        settings.environment.set(variables::STORE_CA, super::folder::read_ca(file)?);
     } else if let (Some(CaSecretRef { name, key, .. }), Store::S3(s3)) = (location.ca(), &mut settings.store)
     {
         let api = kubernetes.api::<Secret>(namespace);

@@ -84,5 +84,6 @@ async fn a_pod_of_an_earlier_release_of_ours_is_refused_before_it_writes() {
         assert!(refused.contains("another version of the operator"), "{variable}: {refused}");
         assert!(files(&restored.data()).is_empty(), "{variable}");
     }
-    restore(&restored, &pod).unwrap();
+    // The kubelet sets this for a Service of that name.
+    restore(&restored, &pod.with("RESTORE_TEST_CLIENT_SERVICE_HOST", "10.96.0.9")).unwrap();
 }
