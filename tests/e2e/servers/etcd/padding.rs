@@ -1,6 +1,6 @@
 //! What goes wrong in an upgrade of etcd unless its log is padded first, and that padding prevents it.
 
-use etcd_operator_core::{disk::SNAPSHOT_COUNT, etcd::Probe};
+use etcd_operator_core::{disk::SNAPSHOT_COUNT, etcd::Probe, version::EtcdVersion};
 use etcd_operator_etcd::EtcdMaintenance as _;
 
 use super::server::{Server, etcd, patiently, version};
@@ -90,14 +90,16 @@ async fn etcd_3_6_knows_every_voter_if_the_log_was_padded() {
 }
 
 #[tokio::test]
-async fn etcd_3_7_starts_on_a_log_from_3_5_only_after_padding_which_changes_no_revision() {
+async fn an_early_etcd_3_7_starts_on_a_log_from_3_5_only_after_padding_which_changes_no_revision() {
     let mut a = Server::seed(version("3.5"), &[]).await;
     a.restart_as(version("3.6"));
     a.until_logged("cluster version is updated\",\"cluster-version\":\"3.6").await;
-    a.restart_as(version("3.7"));
-    assert!(!a.end().await.success());
-
-    a.restart_as(version("3.6"));
+    // 3.7.5 reads such a log. The shard oldest-servers has a patch that does not.
+    if version("3.7").parse::<EtcdVersion>().unwrap().patch < 5 {
+        a.restart_as(version("3.7"));
+        assert!(!a.end().await.success());
+        a.restart_as(version("3.6"));
+    }
     a.until("serves", Probe::serves).await;
     pad(&a).await;
     a.restart_as(version("3.7"));
