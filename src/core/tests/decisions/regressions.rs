@@ -1,22 +1,25 @@
 //! Rare combinations of facts that the simulation has found.
 
+mod compaction;
+mod maintenance;
+mod pauses;
+mod starts;
+mod turns;
+
 use std::time::Duration;
 
 use etcd_operator_core::{
-    action::MemberDecision,
+    action::{ClusterAction, ClusterDecision, MemberDecision, Part},
     certificates::Certificates,
-    disk::MIB,
-    etcd::{ListedMember, MemberStatus},
+    etcd::ListedMember,
     guard::Change,
     member,
     reason::Reason,
-    reconcile::Compactor,
     record::{Awaits, BrokenLink, LastGood, Retry},
     situation::*,
     spec::Permit,
     state::MemberState,
     time::Time,
-    topics::maintenance::compaction::Limits,
     version::EtcdVersion,
     view::*,
 };
@@ -68,6 +71,64 @@ fn no_image() -> PodFailure {
     PodFailure::ImagePull("i/o timeout".into())
 }
 
+fn exit() -> PodFailure {
+    PodFailure::CrashLooping("exit 2".into())
+}
+
+fn injected() -> PodFailure {
+    PodFailure::CannotStart("injected container agent".into())
+}
+
+/// The dry runs of the next Pod of member `n` have failed since then.
+fn refuse_next_pod(s: &mut ClusterSituation, n: usize, since: Time) {
+    s.members[n].dry_run = Some(DryRun { since, ..DryRun::new(s.now, Some("exceeded quota".into())) });
+}
+
+/// What the next update changes.
+fn next_part(s: &ClusterSituation) -> Option<Part> {
+    let ClusterDecision::Act(ClusterAction::UpdateMember { part, .. }) = decide(s) else { return None };
+    Some(part)
+}
+
+/// Three members have got new labels, and no Pod has been replaced since.
+fn labelled() -> ClusterSituation {
+    let mut s = healthy(3);
+    edit(&mut s, |b| b.metadata = "new".into());
+    for MemberFacts { member, .. } in &mut s.members {
+        (member.blueprint.metadata, member.generation, member.metadata_generation) = ("new".into(), 2, 2);
+    }
+    s
+}
+
+/// `m1` serves with an edit. `m2` has failed with it, and has gone back.
+fn one_ahead() -> ClusterSituation {
+    let mut s = tried(bad, None);
+    serve(&mut s, 1);
+    assert_eq!(restart(&mut s), 2);
+    crash_loop(&mut s, 2);
+    assert_eq!(settle(&mut s), 1);
+    s
+}
+
+/// Three voters lack an edit that the learner `m3` has.
+fn with_joiner() -> ClusterSituation {
+    let mut s = cluster(5, vec![voter(0), voter(1), voter(2), joined(3)]);
+    edit(&mut s, bad);
+    s.members[3].member.blueprint = target(&s);
+    s
+}
+
+/// etcd has just started with an edit in `m0` and `m1`, and does not serve. The third member lacks the edit.
+fn leaderless_beside(third: MemberFacts) -> ClusterSituation {
+    let mut s = cluster(3, vec![voter(0), voter(1), third]);
+    edit(&mut s, bad);
+    for n in 0..2 {
+        s.members[n].member.blueprint = target(&s);
+        stop(&mut s, n, None);
+    }
+    s
+}
+
 /// `m1` has this trouble with an edit, and the quorum needs it, because `m0` has no node.
 fn outage(trouble: PodFailure) -> ClusterSituation {
     let mut s = tried(bad, Some(trouble));
@@ -99,8 +160,7 @@ fn in_an_outage_an_injected_container_gets_no_time_for_a_former_wait_for_a_node(
         (retry_of(&mut s).node_wait, s.members[1].starts.node_wait) = (Some(NODE_WAIT), NODE_WAIT);
         seconds_to_fail(s)
     };
-    let injected = PodFailure::CannotStart("injected container agent".into());
-    assert_eq!([no_image(), injected].map(seconds), [Some(75), Some(23)]);
+    assert_eq!([no_image(), injected()].map(seconds), [Some(75), Some(23)]);
 }
 
 #[test]
@@ -274,30 +334,4 @@ fn ready_pods_speak_for_adopted_members_until_a_new_operator_has_probed_them() {
         report(&s).available.reason
     };
     assert_eq!([false, true].map(reason), [Reason::Adopting, Reason::NotKnownYet]);
-}
-
-#[test]
-fn a_sample_between_two_commits_does_not_slow_a_compaction_down() {
-    const QUOTA: u64 = 200 * MIB;
-    let limits = Limits {
-        cluster: CLUSTER,
-        quota: QUOTA,
-        heap: None,
-        curable: QUOTA,
-        compacted: 0,
-        has_snapshot: false,
-    };
-    let sample =
-        |mib: u64| MemberStatus { revision: mib, db_size: mib * MIB, db_size_in_use: mib * MIB, ..status(0) };
-    let later = NOW + Duration::from_secs(1);
-    for mib in 120..190 {
-        let step = |samples| {
-            let mut compactor = Compactor::default();
-            compactor.reconciled(Some(limits), None, NOW);
-            compactor.sampled(&sample(mib - 20), NOW);
-            (0..samples).for_each(|_| compactor.sampled(&sample(mib), later));
-            compactor.next(later)
-        };
-        assert_eq!(step(2), step(1), "{mib} MiB");
-    }
 }

@@ -2,7 +2,6 @@
 //! no property and converge.
 
 mod certificates;
-mod slow;
 
 use etcd_operator_core::{
     disk::MIB,
