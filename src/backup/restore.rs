@@ -57,7 +57,10 @@ pub(crate) async fn restore(task: Restore, environment: &Environment) -> Result<
         }
         write_point(catalog, point, replaces, &settings, file).await.map(Some)
     };
-    let fetched = Volume { member: &member, in_place, has_login, environment }.fill(obtain).await?;
+    let fetched = Volume { member: &member, in_place, has_login, environment }.fill(obtain).await;
+    // The Secret with the key may still be created.
+    let fetched =
+        fetched.map_err(|why| if matches!(why, Failure::NoKey { .. }) { passing(why) } else { why })?;
     let has_older_users = fetched.as_ref().is_some_and(|fetched| fetched.has_older_users);
     let message = match fetched {
         Some(Fetched { source, remarks, .. }) => format!("{source} is restored{remarks}"),

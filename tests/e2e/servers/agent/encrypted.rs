@@ -2,11 +2,14 @@
 
 use std::fs;
 
+use etcd_operator_task::{Cause, Task};
+
 use super::{
     bucket::Store,
     server::{Server, version},
     support::{
-        Folder, check, delete, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume,
+        Folder, check, delete, fill, in_image, key, member, packed_for, restore, restores, save, save_prefix,
+        shell, volume,
     },
 };
 
@@ -60,6 +63,12 @@ async fn a_missing_or_wrong_key_and_a_damaged_file_are_named() {
         let refused = restores(&place).unwrap_err();
         assert!(refused.contains(cause) && !refused.contains("AGE-SECRET"), "{refused}");
     }
+    // The Secret may still be created.
+    let (place, restored) = (with_keys("by-age", "/absent"), Server::new(version("3.6"), "b", &[]));
+    fs::create_dir_all(restored.data()).unwrap();
+    let attempt = in_image(&place, version("3.6")).run(&Task::Restore(place.restore(member(&restored))));
+    assert!(attempt.message().unwrap_err().contains("has no private key"));
+    assert_eq!((attempt.cause(), attempt.output.status.code()), (Some(Cause::Transient), Some(1)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
