@@ -38,7 +38,7 @@ pub(crate) async fn save(
         return Ok(prefix::save(&connection, prefix, origin, &destination, terminated).await?);
     }
     match destination.earlier().await? {
-        Some(Earlier::Stored(artifact)) => return Ok(artifact),
+        Some(Earlier::Stored(artifact)) => return Ok(*artifact),
         Some(Earlier::File(checksum)) => return Ok(read_back(&destination, &connection, checksum).await?),
         None => {}
     }

@@ -30,7 +30,7 @@ pub(crate) struct Destination {
 /// What an earlier attempt has left, whose result was lost.
 pub(crate) enum Earlier {
     /// The file and its entry.
-    Stored(Artifact),
+    Stored(Box<Artifact>),
     /// A plain file, which is to be read again. It must have this checksum, if one is known.
     File(Option<String>),
 }
@@ -74,7 +74,7 @@ impl Destination {
         }
         let entry = Entry::read(&*location::folder(&self.settings).await?, &self.file, found.size).await?;
         let entry = entry.filter(|entry| entry.uid == self.uid).ok_or_else(|| self.foreign_file())?;
-        Ok(Some(Earlier::Stored(entry.artifact)))
+        Ok(Some(Earlier::Stored(Box::new(entry.artifact))))
     }
 
     /// Begins to store about `size` bytes, which have just been read from the cluster.

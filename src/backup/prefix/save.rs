@@ -28,7 +28,7 @@ pub(crate) async fn save(
 ) -> Result<Artifact, Failure> {
     check_prefix(&prefix)?;
     match destination.earlier().await? {
-        Some(Earlier::Stored(artifact)) => return Ok(artifact),
+        Some(Earlier::Stored(artifact)) => return Ok(*artifact),
         Some(Earlier::File(checksum)) => {
             let artifact =
                 Reader::open(&destination.location, destination.settings()).await?.finish().await?;
