@@ -164,7 +164,8 @@ async fn after_an_upgrade_with_watch_namespaces_only_the_documented_rights_hold_
         until("secrets: get", async || format!("{:?}", rights("other").await)).await;
         let mut had = rights("other").await;
         assert!(chart != CHART || had.contains("nodes: watch"));
-        had.retain(|right| !right.starts_with("nodes: "));
+        // A Role cannot grant these.
+        had.retain(|right| !right.starts_with("nodes: ") && !right.starts_with("persistentvolumes: "));
         assert!(!bench.helm(release, CHART, &watches).contains("WARNING"));
         let everywhere = documented("all namespaces");
         becomes("other", &everywhere).await;
