@@ -68,7 +68,9 @@ impl StartsWatch {
             last.as_ref().and_then(|last| last.quiet_since).map_or(Duration::ZERO, |at| now.since(at));
         let hung = if quiet_for >= STUCK { Some(now) } else { last.as_ref().and_then(|last| last.hung) };
         let edited = member.pod_generation.max(member.metadata_generation);
-        let is_outdated = last.as_ref().is_some_and(|last| last.made_from < edited);
+        // Without a permit, the operator has not ended the Pod.
+        let is_outdated =
+            member.permit.is_some() && last.as_ref().is_some_and(|last| last.made_from < edited);
         let same = last.filter(|last| pod.is_some_and(|pod| pod.uid == last.uid));
         // etcd with too little memory serves for a moment.
         if self.serving_since.is_some_and(|since| now.since(since) >= STUCK) {

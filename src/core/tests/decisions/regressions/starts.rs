@@ -93,16 +93,18 @@ fn the_crash_of_a_member_that_is_gone_counts_for_those_with_its_settings() {
 }
 
 #[test]
-fn a_pod_that_has_hung_in_an_outage_is_given_up_also_if_only_its_labels_are_outdated() {
-    let given_up = |metadata_generation| {
+fn a_pod_that_has_hung_in_an_outage_is_given_up_for_its_labels_only_if_the_operator_ends_it() {
+    let given_up = |(metadata_generation, is_permitted): (u64, bool)| {
         let mut watch = Watch::new(healthy(1));
         watch.replace_pod();
         let member = &mut watch.s.members[0].member;
         (member.generation, member.metadata_generation) = (2, metadata_generation);
+        member.permit =
+            is_permitted.then_some(Permit { reason: Reason::SpecChanged, pod_uid: None, generation: 2 });
         watch.pod().deleting = true;
         watch.see(60, 0).ever_given_up
     };
-    assert_eq!([0, 2].map(given_up), [0, 1]);
+    assert_eq!([(0, true), (2, true), (2, false)].map(given_up), [0, 1, 0]);
 }
 
 #[test]
