@@ -1,7 +1,9 @@
-//! How fast `kubectl etcd history` reads a backup, and how soon deleted keys are back in a large database.
+//! How fast `kubectl etcd history` reads a backup or etcd, and how soon deleted keys are back in a large database.
 //!
 //! Run as `make bench-undo`. `WRITES` (1,000,000) is the length of the history, and `GIB` (1) the size of the database. 0 leaves
-//! that part out. `BENCH_RUNS` (3) is the number of runs.
+//! that part out. `BENCH_RUNS` (3) is the number of runs. `BENCH_ONLY` is `backup`, `cluster` or `any-etcd`.
+
+mod any_etcd;
 
 use std::{
     fs,
@@ -11,7 +13,6 @@ use std::{
 };
 
 use etcd_client::{Client, DeleteOptions, GetOptions, Txn, TxnOp};
-use etcd_operator_api::EtcdCluster;
 use etcd_operator_testbed::{Context as _, Error, ObjectStore, Result};
 use k8s_openapi::api::core::v1::Secret;
 use rand::Rng as _;
@@ -126,25 +127,25 @@ async fn time_undo(gib: i64, table: &mut Table) -> Result<()> {
         let point = deleted.header().map_or(0, etcd_client::ResponseHeader::revision) - 1;
         // A person needs longer to notice it.
         tokio::time::sleep(Duration::from_secs(6)).await;
-        let undo = format!("restore {CLUSTER} --prefix {prefix} --at {point} --only-missing --yes");
-        times[0].push(measure(table, "undo", run(&undo)).await?);
+        times[0].push(run(&format!("undo {CLUSTER} {} --yes", point + 1)).await?);
+        let again =
+            client.delete(&*prefix, Some(DeleteOptions::new().with_prefix())).await.context("deleting")?;
+        let again = again.header().map_or(0, etcd_client::ResponseHeader::revision);
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        client.compact(again, None).await.context("compacting")?;
+        let restore = format!("restore {CLUSTER} --prefix {prefix} --at {point} --only-missing --yes");
+        times[1].push(measure(table, "undo", run(&restore)).await?);
         let back = client
             .get(prefix, Some(GetOptions::new().with_prefix().with_count_only()))
             .await
             .context("counting")?;
         table.add("keys that are not back", 0.0, (1_000 - back.count()) as f64, Unit::Count);
-        times[1].push(run(&format!("restore {CLUSTER} --into copy-{n} --at {point} --yes")).await?);
-        clusters
-            .api::<EtcdCluster>()
-            .delete(&format!("copy-{n}"), &Default::default())
-            .await
-            .context("deleting the copy")?;
     }
     let written = writer.done();
     table.add(format!("failed requests of {}", written.written), 0.0, written.retried.into(), Unit::Count);
-    let name = format!("1,000 of {} keys back into {gib} GiB", batches * 100);
-    table.time(name, median(&times[1]).as_secs_f64() / 2.0, median(&times[0]));
-    table.note(format!("restore --prefix: {} s. restore --into: {} s", list(&times[0]), list(&times[1])));
+    let name = format!("1,000 of {} keys back into {gib} GiB, from etcd", batches * 100);
+    table.time(name, median(&times[1]).as_secs_f64() / 3.0, median(&times[0]));
+    table.note(format!("from etcd: {} s. From the backup: {} s", list(&times[0]), list(&times[1])));
     drop((writer, store));
     fs::remove_dir_all(&folder).context("deleting the bucket")?;
     clusters.clear().await?;
@@ -153,10 +154,18 @@ async fn time_undo(gib: i64, table: &mut Table) -> Result<()> {
 
 pub(crate) async fn bench() -> Result<Table> {
     let (mut table, writes, gib) = (Table::default(), number("WRITES", 1_000_000), number("GIB", 1));
-    if writes > 0 {
+    let wants =
+        |part: &str| std::env::var("BENCH_ONLY").ok().is_none_or(|only| only.is_empty() || only == part);
+    if writes > 0 && wants("backup") {
         time_history(writes.into(), &mut table).await?;
     }
-    if gib > 0 {
+    if writes > 0 && wants("any-etcd") {
+        any_etcd::time_history(writes.into(), &mut table).await?;
+    }
+    if gib > 0 && wants("any-etcd") {
+        any_etcd::time_file(gib.into(), &mut table).await?;
+    }
+    if gib > 0 && wants("cluster") {
         time_undo(gib.into(), &mut table).await?;
     }
     Ok(table)

@@ -268,10 +268,25 @@ spec:
                         description: Keys that were deleted.
                         format: int64
                         type: integer
+                      keys:
+                        description: The first keys that are written or deleted.
+                        items:
+                          type: string
+                        type: array
                       leaseEnded:
                         description: Keys that were left alone, because their lease has ended.
                         format: int64
                         type: integer
+                      leftAlone:
+                        description: The first of the keys that writtenMeanwhile counts.
+                        items:
+                          type: string
+                        type: array
+                      match:
+                        description: Set if revisions is a range that has the writes of other clients too. These patterns narrow its undo.
+                        items:
+                          type: string
+                        type: array
                       returned:
                         description: Keys that were absent, and are back.
                         format: int64
@@ -280,6 +295,9 @@ spec:
                         description: The cluster's revision before the first write. Restoring the prefix to it undoes the restore.
                         format: int64
                         type: integer
+                      revisions:
+                        description: The revisions that the last attempt has written. An undo of them takes it back.
+                        type: string
                       terminating:
                         description: "Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again."
                         format: int64
@@ -289,7 +307,7 @@ spec:
                         format: int64
                         type: integer
                       writtenMeanwhile:
-                        description: Keys that were left alone, because a client wrote them during the restore.
+                        description: Keys that were left alone, because a client has written or deleted them since.
                         format: int64
                         type: integer
                     type: object

@@ -99,7 +99,7 @@ pub use options::{
     AdditionalMetadata, AutoCompactionMode, EtcdOption, EtcdOptions, Flag, FreelistType, LogLevel,
     MetricsDetail,
 };
-pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
+pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys, UndoSpec};
 pub use printable::printable;
 pub use quantity::{bytes, canonical, thousandths};
 pub use restore_in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};

@@ -19,12 +19,13 @@ pub(crate) const IP_ADDRESS: &str = r"^(((25[0-5]|(2[0-4]|1\d|[1-9]?)\d)\.){3}(2
 pub(crate) const IP_FAMILY: &str = "^IPv[46]$";
 pub(crate) const PERCENTAGE: &str = "^([1-9][0-9]?|100)%$";
 pub(crate) const PRINTABLE: &str = r"^[^\x00-\x1f\x7f]*$";
+pub(crate) const REVISIONS: &str = "^[0-9]+(-[0-9]+)?(,[0-9]+(-[0-9]+)?)*$";
 pub(crate) const SIGN_METHOD: &str = "^((RS|PS|ES|HS)(256|384|512)|EdDSA)$";
 
 const WRITE_QUANTITY: &str = "write a quantity without B and without a space, such as 512Mi or 4Gi";
 const WRITE_SCHEDULE: &str = "write a schedule of five fields as in a CronJob, or @daily, or @every 12h";
 
-const SENTENCES: [(&str, &str); 15] = [
+const SENTENCES: [(&str, &str); 16] = [
     (VERSION, "write a version of three numbers, such as 3.6.18"),
     (DURATION, "write a duration in h, m, s or ms, such as 5s. There is no unit for days"),
     (RETENTION, "write a whole number, or a duration in h, m or s, such as 30m. For a day, write 24h"),
@@ -39,6 +40,7 @@ const SENTENCES: [(&str, &str); 15] = [
     (IP_FAMILY, "write IPv4 or IPv6"),
     (PERCENTAGE, "write a whole percentage from 1% to 100%"),
     (PRINTABLE, "write text without control characters"),
+    (REVISIONS, "write a revision, or a range such as 8125-8127"),
     (SIGN_METHOD, "write EdDSA, or RS, PS, ES or HS with 256, 384 or 512, such as ES256"),
 ];
 

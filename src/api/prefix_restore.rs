@@ -1,4 +1,4 @@
-//! EtcdPrefixRestore: restores the keys of one prefix into a running cluster, once.
+//! EtcdPrefixRestore: restores keys in a running cluster, or takes writes back, once.
 
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::{CustomResource, KubeSchema};
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{EtcdSnapshotStatus, RestoreSource};
 
-/// The backup to restore, the target cluster and the target prefix.
-#[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+/// The cluster, the keys, and the state to restore or the writes to take back.
+#[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 #[kube(
     group = "etcd-operator.cozystack.io",
@@ -20,7 +20,7 @@ use crate::{EtcdSnapshotStatus, RestoreSource};
     status = "EtcdSnapshotStatus",
     derive = "PartialEq",
     category = "etcd",
-    doc = "Restores the keys under one prefix from a backup, once, while the EtcdCluster in the same namespace serves.",
+    doc = "Restores some keys or takes back some writes, once, while the EtcdCluster in the same namespace serves.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
     printcolumn(name = "Prefix", type_ = "string", json_path = ".spec.prefix"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
@@ -36,13 +36,19 @@ use crate::{EtcdSnapshotStatus, RestoreSource};
         .message("the spec cannot be changed. Create another EtcdPrefixRestore"),
     validation = Rule::new("has(self.clusterRef.name) && size(self.clusterRef.name) > 0")
         .message("clusterRef.name must name the EtcdCluster to restore into"),
-    validation = Rule::new("size(self.prefix) > 0")
+    validation = Rule::new("(has(self.prefix) && size(self.prefix) > 0) || (has(self.match) && size(self.match) > 0) || has(self.undo)")
         .message("prefix must not be empty. To restore all keys, use the EtcdCluster's restoreInPlace"),
-    validation = Rule::new("has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)")
+    validation = Rule::new("has(self.revision) ? !has(self.source) && !has(self.undo) : has(self.source) || has(self.undo)")
+        .message("set one of source, revision and undo. An undo may have a source too"),
+    validation = Rule::new("!has(self.undo) || (!has(self.existingKeys) && !has(self.keepWritesAfter))")
+        .message("an undo leaves every later write alone. Remove existingKeys and keepWritesAfter"),
+    validation = Rule::new("!has(self.undo) || !has(self.source) || has(self.source.target)")
+        .message("the source of an undo is the folder of the continuous backup. Add target: {latest: true}"),
+    validation = Rule::new("!has(self.source) || has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)")
         .message("source.s3.key must be the exact key of the object, or the source needs a target"),
-    validation = Rule::new("has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
+    validation = Rule::new("!has(self.source) || has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
         .message("source.pvc.subPath must be the exact path of the file in the volume, or the source needs a target"),
-    validation = Rule::new("!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty")
+    validation = Rule::new("!has(self.source) || !has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty")
         .message("an empty folder must not empty the prefix. Remove source.target.allowEmpty")
 )]
 pub struct EtcdPrefixRestoreSpec {
@@ -50,13 +56,35 @@ pub struct EtcdPrefixRestoreSpec {
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub cluster_ref: LocalObjectReference,
 
-    /// A folder of backups with a target, a snapshot of a whole cluster, or the file of an EtcdSnapshot with a prefix.
-    pub source: RestoreSource,
+    /// A folder of backups with a target, a snapshot of a whole cluster, or the file of an EtcdSnapshot with a prefix. An undo
+    /// reads the continuous backup in this folder only if etcd has compacted its revisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<RestoreSource>,
+
+    /// Restores the keys as etcd itself has them at this revision, in place of a source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub revision: Option<i64>,
+
+    /// Takes back writes. A key that was written or deleted again since is left alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<UndoSpec>,
 
     /// The keys that begin with this text are restored, so /a includes /ab. For the file of a prefix it must end with a slash,
     /// and replaces the prefix that the keys were saved from.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 256), regex(pattern = crate::patterns::PRINTABLE))]
     pub prefix: String,
+
+    /// Only the keys that match one of these patterns. `*` stays within one segment of the path, `**` does not, and `\xNN` is
+    /// any byte.
+    #[serde(default, rename = "match", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 100), inner(length(min = 1, max = 4_096)))]
+    pub patterns: Vec<String>,
+
+    /// Also writes values that a Kubernetes API server has encrypted with a key that it no longer writes with.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_old_encryption_key: bool,
 
     /// What happens if there are keys under the prefix. Refuse changes nothing and fails. Keep only brings back keys that are
     /// absent. Replace makes the prefix what it is in the backup. Absent means Refuse.
@@ -72,6 +100,19 @@ pub struct EtcdPrefixRestoreSpec {
     /// Only counts the keys that would change, in status.artifact.changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+}
+
+/// The writes to take back.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoSpec {
+    /// A revision, a range such as "8125-8127", or several of them with commas between.
+    #[schemars(length(max = 4_096), regex(pattern = crate::patterns::REVISIONS))]
+    pub revisions: String,
+
+    /// Takes back only the deletions in these revisions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes: bool,
 }
 
 /// What happens if there are keys under the prefix.

@@ -137,7 +137,7 @@ pub struct SnapshotArtifact {
 }
 
 /// Numbers of keys in the restore of a prefix.
-#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KeyChanges {
     /// Keys that were absent, and are back.
@@ -148,7 +148,7 @@ pub struct KeyChanges {
     pub deleted: i64,
     /// Keys that needed no write.
     pub unchanged: i64,
-    /// Keys that were left alone, because a client wrote them during the restore.
+    /// Keys that were left alone, because a client has written or deleted them since.
     pub written_meanwhile: i64,
     /// Keys that were left alone, because their lease has ended.
     pub lease_ended: i64,
@@ -156,6 +156,18 @@ pub struct KeyChanges {
     pub terminating: i64,
     /// The cluster's revision before the first write. Restoring the prefix to it undoes the restore.
     pub revision_before: i64,
+    /// The first keys that are written or deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
+    /// The first of the keys that writtenMeanwhile counts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_alone: Vec<String>,
+    /// The revisions that the last attempt has written. An undo of them takes it back.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub revisions: String,
+    /// Set if revisions is a range that has the writes of other clients too. These patterns narrow its undo.
+    #[serde(rename = "match", skip_serializing_if = "Vec::is_empty")]
+    pub patterns: Vec<String>,
 }
 
 /// Status of a snapshot, or of the restore of a prefix.

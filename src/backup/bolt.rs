@@ -9,6 +9,7 @@ mod put;
 mod write;
 
 use std::{
+    cmp::Ordering,
     fs::File,
     io::{self, ErrorKind, Read as _, Seek as _, SeekFrom},
 };
@@ -96,9 +97,22 @@ type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
 
 /// Visits all of a top-level `bucket`, highest key first. etcd has no buckets within buckets, and none is accepted.
 pub(crate) fn walk_back(file: &File, bucket: &[u8], visit: Visit<'_>) -> io::Result<()> {
+    walk(file, bucket, Order::Descending, visit)
+}
+
+/// The order of a walk.
+#[derive(Clone, Copy)]
+pub(crate) enum Order<'a> {
+    Descending,
+    /// Ascending, from this key on.
+    From(&'a [u8]),
+}
+
+/// Like [`walk_back`], in any order.
+pub(crate) fn walk(file: &File, bucket: &[u8], order: Order<'_>, visit: Visit<'_>) -> io::Result<()> {
     let tree = Tree::open(file)?;
     let Some(root) = tree.bucket(bucket)? else { return Ok(()) };
-    tree.walk_back(root, &mut |entry| {
+    tree.walk(root, order, &mut |entry| {
         if entry.flags == 0 { visit(&entry.key, &entry.value) } else { Err(damaged()) }
     })
 }
@@ -199,17 +213,29 @@ impl<'a> Tree<'a> {
         Err(damaged())
     }
 
-    /// Visits the entries of all leaves below `root`, highest key first.
-    fn walk_back(&self, root: Vec<u8>, visit: &mut dyn FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
-        let (mut page, mut open, mut above) = (root, Vec::<u64>::new(), None::<Vec<u8>>);
+    /// Visits the entries of the leaves below `root`.
+    fn walk(
+        &self,
+        root: Vec<u8>,
+        order: Order<'_>,
+        visit: &mut dyn FnMut(Entry) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (mut page, mut open, mut previous) = (root, Vec::<u64>::new(), None::<Vec<u8>>);
         // In a damaged tree, a page may be its own child.
         let mut unread = self.length;
+        let step = if let Order::From(_) = order { Ordering::Less } else { Ordering::Greater };
         loop {
             unread = unread.checked_sub(page.len() as u64).ok_or_else(damaged)?;
-            let (is_leaf, entries) = parse(&page)?;
+            // The last entry comes first.
+            let (is_leaf, mut entries) = parse(&page)?;
+            if let Order::From(first) = order {
+                let before = entries.partition_point(|entry| *entry.key < *first);
+                entries.drain(..if is_leaf { before } else { before.saturating_sub(1) });
+                entries.reverse();
+            }
             if is_leaf {
                 for entry in entries.into_iter().rev() {
-                    if above.replace(entry.key.clone()).is_some_and(|above| above <= entry.key) {
+                    if previous.replace(entry.key.clone()).is_some_and(|key| key.cmp(&entry.key) != step) {
                         return Err(damaged());
                     }
                     visit(entry)?;
@@ -244,14 +270,13 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// The same entries, in order.
+    /// The entries of all leaves below `root`, in order.
     fn entries(&self, root: Vec<u8>) -> io::Result<Vec<Entry>> {
         let mut all = Vec::new();
-        self.walk_back(root, &mut |entry| {
+        self.walk(root, Order::From(&[]), &mut |entry| {
             all.push(entry);
             Ok(())
         })?;
-        all.reverse();
         Ok(all)
     }
 }

@@ -39,7 +39,6 @@ pub(crate) fn target_of(point: Point) -> Target {
 }
 
 /// Makes `file` the snapshot that the settings name. Credentials may still be on their way, so their absence is not final.
-#[cfg(target_os = "linux")]
 pub(crate) async fn fetch_source(settings: &Settings, file: &Path) -> Result<(Fetched, Protection), Failure> {
     let source = location::source(settings).map_err(passing)?;
     let fetched = fetch::link_or_fetch(&source, settings, file).await?;

@@ -2,6 +2,7 @@
 
 use std::{io, path::Path};
 
+use etcd_operator_core::etcd::{EtcdFailure, Refusal};
 use etcd_operator_task::{Cause, Error};
 
 /// Why a command failed. The text ends up in a status condition.
@@ -41,4 +42,14 @@ pub(crate) fn passing(failure: Failure) -> Failure {
 /// For an operation on a local file.
 pub(crate) fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::Transient(format!("cannot {what} {}: {error}", path.display()))
+}
+
+/// For a request to a cluster.
+pub(crate) fn etcd_failure(failure: EtcdFailure) -> Failure {
+    Failure::Transient(match failure {
+        EtcdFailure::Refused(Refusal::Compacted) => {
+            "etcd has compacted the revision while it was read".to_owned()
+        }
+        _ => format!("a request to the cluster failed: {failure}"),
+    })
 }

@@ -87,14 +87,20 @@ pub(crate) async fn fetch(
     Ok(Fetched { source: uri, remarks, has_hash, has_older_users: false, pending: Some(pending), link: None })
 }
 
+/// Checks a plain snapshot where it is.
+pub(crate) async fn check_in_place(file: &Path, settings: &Settings) -> Result<(), Failure> {
+    let pending = begin_check(file, file.display().to_string(), settings, None).1;
+    pending.await.map_err(|error| Failure::Transient(error.to_string()))?
+}
+
 /// Like [`fetch`], but a plain snapshot on a volume is not copied: `file` becomes a link to it. Whoever reads the link must
 /// compare the content with the hash at its end, as etcdutl does, and [check](Fetched::check) afterwards.
-#[cfg(unix)]
 pub(crate) async fn link_or_fetch(
     location: &Arc<dyn Location>,
     settings: &Settings,
     file: &Path,
 ) -> Result<Fetched, Failure> {
+    #[cfg(unix)]
     if let Some(path) = location.path().filter(|path| path.is_absolute())
         && let Ok(Some(hash)) = appended_hash(path)
         && let Some(found) = location.find().await?

@@ -1,8 +1,13 @@
 //! A key with its value as etcd stores it, and what the value tells if it is a Kubernetes object.
 
+mod describe;
+
 use bytes::Bytes;
+use etcd_operator_etcd::Entry;
 use prost::Message as _;
 use serde::Deserialize;
+
+pub use self::describe::{Described, describe};
 
 /// How the key begins that records the progress of a prefix restore, before the UID. It has no slash, so no prefix file has it. A merge
 /// passes over it.
@@ -10,13 +15,28 @@ pub(crate) const RECORDS: &str = "etcd-operator.prefix-restore.";
 
 /// `mvccpb.KeyValue`, as far as a restore of the key needs it.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Pair {
+pub struct Pair {
+    /// The key.
     #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
+    pub key: Bytes,
+    /// The revision of its creation. 0 in the file of a prefix.
+    #[prost(int64, tag = "2")]
+    pub created: i64,
+    /// The revision of this value. 0 in the file of a prefix.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    /// The value.
     #[prost(bytes = "bytes", tag = "5")]
-    pub(crate) value: Bytes,
+    pub value: Bytes,
+    /// 0 without a lease.
     #[prost(int64, tag = "6")]
-    pub(crate) lease: i64,
+    pub lease: i64,
+}
+
+impl From<Entry> for Pair {
+    fn from(Entry { key, value, lease, revision, created, .. }: Entry) -> Self {
+        Self { key: key.into(), created, revision, value: value.into(), lease }
+    }
 }
 
 /// `runtime.Unknown`, which follows the magic number of an object in protobuf.
@@ -64,6 +84,12 @@ pub(crate) fn is_terminating(value: &[u8]) -> bool {
         }
         _ => false,
     }
+}
+
+/// For a value that a Kubernetes API server has encrypted: its beginning, which names the provider and the key.
+pub(crate) fn read_encryption_key(value: &[u8]) -> Option<&[u8]> {
+    let colons = value.strip_prefix(b"k8s:enc:").map(|_| (0..value.len()).filter(|at| value[*at] == b':'));
+    colons?.nth(4).map(|end| &value[..end])
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! What a continuous backup reads from a cluster: all changes of keys, and what a watch does not show.
+//! A cluster's history: all changes of keys, and what a watch does not show.
 
-use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
+use etcd_operator_core::etcd::{EtcdFailure, MemberStatus, Refusal};
 use futures::{StreamExt as _, stream};
 use tonic::{Streaming, metadata::MetadataValue};
 
@@ -8,7 +8,7 @@ use crate::{
     classify,
     keys::Keys,
     rpc::Rpc,
-    snapshot::{ClusterAccess, Connection, STREAM_TIMEOUT},
+    snapshot::{ClusterAccess, Connection, Database, STREAM_TIMEOUT},
     watch::{self, Event, WatchRequest, WatchResponse},
 };
 
@@ -18,8 +18,8 @@ pub enum Changes {
     Events(Vec<Event>),
     /// The message is larger than the watch allows.
     TooLarge,
-    /// The next revision is gone.
-    Compacted,
+    /// The next revision is gone. This is the first one that can be read.
+    Compacted(i64),
 }
 
 /// A watch of all keys.
@@ -29,6 +29,29 @@ pub struct Watch {
 }
 
 impl Watch {
+    async fn start(
+        connection: &Connection,
+        status: &MemberStatus,
+        revision: i64,
+        largest: usize,
+    ) -> Result<Self, EtcdFailure> {
+        let requests =
+            stream::iter([WatchRequest::for_all_keys(revision, Vec::new())]).chain(stream::pending());
+        let mut request = tonic::Request::new(requests);
+        // A member that is cut off would otherwise stay silent.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        let started = async |rpc: Rpc| {
+            let mut grpc = rpc.grpc().await?.max_decoding_message_size(largest);
+            let path = http::uri::PathAndQuery::from_static(watch::PATH);
+            Ok::<_, etcd_client::Error>(
+                grpc.streaming(request, path, tonic_prost::ProstCodec::default()).await?,
+            )
+        };
+        let stream = started(connection.rpc(STREAM_TIMEOUT)?).await;
+        let stream = stream.map_err(|error| classify::classify(&error))?.into_inner();
+        Ok(Self { stream, cluster_id: status.cluster_id.0 })
+    }
+
     /// The next message. It is safe to cancel.
     ///
     /// # Errors
@@ -47,7 +70,7 @@ impl Watch {
             (0, true) => {
                 Err(EtcdFailure::Unreachable(format!("etcd ended the watch: {}", response.cancel_reason)))
             }
-            _ => Ok(Changes::Compacted),
+            (oldest, _) => Ok(Changes::Compacted(oldest)),
         }
     }
 }
@@ -132,20 +155,44 @@ impl History {
     /// # Errors
     /// If the member does not answer, or has no leader.
     pub async fn watch(&self, revision: i64, largest: usize) -> Result<Watch, EtcdFailure> {
-        let requests =
-            stream::iter([WatchRequest::for_all_keys(revision, Vec::new())]).chain(stream::pending());
-        let mut request = tonic::Request::new(requests);
-        // A member that is cut off would otherwise stay silent.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let started = async |rpc: Rpc| {
-            let mut grpc = rpc.grpc().await?.max_decoding_message_size(largest);
-            let path = http::uri::PathAndQuery::from_static(watch::PATH);
-            Ok::<_, etcd_client::Error>(
-                grpc.streaming(request, path, tonic_prost::ProstCodec::default()).await?,
-            )
-        };
-        let stream = started(self.connection.rpc(STREAM_TIMEOUT)?).await;
-        let stream = stream.map_err(|error| classify::classify(&error))?.into_inner();
-        Ok(Watch { stream, cluster_id: self.status.cluster_id.0 })
+        Watch::start(&self.connection, &self.status, revision, largest).await
+    }
+}
+
+/// The revisions that etcd has not compacted.
+impl Keys {
+    /// The first revision that can be read.
+    ///
+    /// # Errors
+    /// If the member does not answer.
+    pub async fn oldest_revision(&self) -> Result<i64, EtcdFailure> {
+        match self.get_at(b"health", 1).await {
+            Err(EtcdFailure::Refused(Refusal::Compacted)) => {}
+            read => return read.map(|_| 1),
+        }
+        // Only a watch names that revision. This one ends before etcd reads anything for it.
+        let mut watch = self.watch(1).await?;
+        loop {
+            if let Changes::Compacted(oldest) = watch.next().await? {
+                return Ok(oldest);
+            }
+        }
+    }
+
+    /// Watches all keys from `revision` on. The member reads all later revisions at once, and no write ends meanwhile.
+    ///
+    /// # Errors
+    /// If the member does not answer, or has no leader.
+    pub async fn watch(&self, revision: i64) -> Result<Watch, EtcdFailure> {
+        Watch::start(&self.connection, &self.status, revision, usize::MAX).await
+    }
+
+    /// Starts the member's snapshot stream.
+    ///
+    /// # Errors
+    /// If the member does not answer, or has no quorum.
+    pub async fn database(&self) -> Result<Database, EtcdFailure> {
+        let revision = self.revision().await?;
+        self.connection.stream_database(self.status.member_id.to_string(), &self.status, revision).await
     }
 }

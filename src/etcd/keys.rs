@@ -1,15 +1,16 @@
-//! Reads and writes the keys of one prefix, in requests that stay small for the agent and for etcd.
+//! Reads the keys of one prefix, in requests that stay small for the agent and for etcd.
+
+mod writes;
 
 use std::collections::HashSet;
 
-use etcd_client::{
-    Compare, CompareOp, DeleteOptions, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, PutOptions,
-    ResponseHeader, Txn, TxnOp, TxnOpResponse,
-};
+use etcd_client::{GetOptions, GetResponse, KeyValue, ResponseHeader};
 use etcd_operator_core::etcd::{EtcdFailure, MemberStatus, Refusal};
 
+pub use self::writes::{Conditions, Swap, Swapped};
 use crate::{
     classify::KeysFailure,
+    route::Route,
     rpc::Rpc,
     snapshot::{ClusterAccess, Connection, Voter},
 };
@@ -50,51 +51,12 @@ impl Entry {
         Self { key, value, lease, ttl: 0, revision, created }
     }
 
-    fn put(&self) -> TxnOp {
-        TxnOp::put(self.key.clone(), self.value.clone(), Some(PutOptions::new().with_lease(self.lease)))
-    }
-
-    /// The condition that the key still has the revision of this entry.
-    fn is_unchanged(&self) -> Compare {
-        Compare::mod_revision(self.key.clone(), CompareOp::Equal, self.revision)
-    }
-
     /// The smallest key after this one.
     fn after(&self) -> Vec<u8> {
         let mut key = self.key.clone();
         key.push(0);
         key
     }
-}
-
-/// A write that applies only while the key still has the revision of its entry.
-#[derive(Clone)]
-pub enum Swap {
-    /// Writes the entry. Its lease is not granted.
-    Put(Entry),
-    /// Deletes its key.
-    Delete(Entry),
-}
-
-impl Swap {
-    /// The key, with the revision that it must have.
-    pub fn entry(&self) -> &Entry {
-        let (Self::Put(entry) | Self::Delete(entry)) = self;
-        entry
-    }
-}
-
-/// The result of a [`Swap`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Swapped {
-    /// It is applied.
-    Done,
-    /// Its key has another revision.
-    Conflict,
-    /// The key of the fence has another revision.
-    Fenced,
-    /// Its lease does not exist.
-    LeaseMissing,
 }
 
 /// The cursor of a paged read of one prefix. The empty prefix has all keys.
@@ -154,7 +116,7 @@ impl Scan {
 pub struct Keys {
     /// The voter's Status.
     pub status: MemberStatus,
-    connection: Connection,
+    pub(crate) connection: Connection,
     others: Vec<Connection>,
 }
 
@@ -170,6 +132,34 @@ impl ClusterAccess {
 }
 
 impl Keys {
+    /// Chooses among the members at the ends of `routes`, and dials no other. A follower is preferred.
+    ///
+    /// # Errors
+    /// The last member's failure if none is a voter that reaches a quorum, or if they are of several clusters.
+    pub async fn connect(routes: &[Route], user: Option<&(String, String)>) -> Result<Self, EtcdFailure> {
+        let probe = async |route: &Route| {
+            let connection = Connection::along(route, user.cloned()).await?;
+            let status = connection.call(Rpc::status).await?;
+            Ok((route.name.clone(), connection, status))
+        };
+        let (mut voters, mut last) =
+            (Vec::<Voter>::new(), EtcdFailure::Unreachable("no voter runs".to_owned()));
+        for probed in futures::future::join_all(routes.iter().map(probe)).await {
+            match probed {
+                Ok(member) => voters.extend((!member.2.is_learner).then_some(member)),
+                Err(failure) => last = failure,
+            }
+        }
+        if let Some([one, other]) = voters.array_windows().find(|[a, b]| a.2.cluster_id != b.2.cluster_id) {
+            return Err(EtcdFailure::WrongPeer(format!(
+                "{} and {} are of different clusters",
+                one.0, other.0
+            )));
+        }
+        voters.sort_by_key(|(_, _, status)| status.leader == Some(status.member_id));
+        Self::through(voters, last).await
+    }
+
     /// Through the first of `voters` that reaches a quorum. `last` is the failure if there is none to ask.
     pub(crate) async fn through(mut voters: Vec<Voter>, mut last: EtcdFailure) -> Result<Self, EtcdFailure> {
         while !voters.is_empty() {
@@ -206,10 +196,18 @@ impl Keys {
         Ok(answer)
     }
 
-    /// The value of a key and the revision of its last change, by a linearizable read.
-    pub async fn get(&self, key: &[u8]) -> Result<Option<(Vec<u8>, i64)>, EtcdFailure> {
-        let answer = self.range(key, GetOptions::new()).await?;
-        Ok(answer.kvs().first().map(|pair| (pair.value().to_vec(), pair.mod_revision())))
+    /// A key, by a linearizable read.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Entry>, EtcdFailure> {
+        Ok(self.range(key, GetOptions::new()).await?.take_kvs().pop().map(Entry::of))
+    }
+
+    /// A key as it was at a revision that the member has reached.
+    ///
+    /// # Errors
+    /// A refusal if that revision has been compacted.
+    pub async fn get_at(&self, key: &[u8], revision: i64) -> Result<Option<Entry>, EtcdFailure> {
+        let options = GetOptions::new().with_revision(revision).with_serializable();
+        Ok(self.range(key, options).await?.take_kvs().pop().map(Entry::of))
     }
 
     /// Starts a paged read of all keys under `prefix`, which includes every acknowledged write.
@@ -281,39 +279,6 @@ impl Keys {
         Ok(self.connection.call(Rpc::leases).await?.into_iter().collect())
     }
 
-    /// Applies `swap` in a revision of its own. With `fenced`, the key of its first entry must have that entry's revision, and the
-    /// same transaction writes its second entry.
-    pub async fn swap(&self, swap: &Swap, fenced: Option<(&Entry, &Entry)>) -> Result<Swapped, EtcdFailure> {
-        let (fence, companion) = fenced.unzip();
-        let call = |rpc: Rpc| async move {
-            let write = match swap {
-                Swap::Put(entry) => entry.put(),
-                Swap::Delete(entry) => TxnOp::delete(entry.key.clone(), None),
-            };
-            let read =
-                |entry: &Entry| TxnOp::get(entry.key.clone(), Some(GetOptions::new().with_keys_only()));
-            let txn = Txn::new()
-                .when(Vec::from_iter([swap.entry()].into_iter().chain(fence).map(Entry::is_unchanged)))
-                .and_then(Vec::from_iter([write].into_iter().chain(companion.map(Entry::put))))
-                .or_else(Vec::from_iter(fence.map(read)));
-            rpc.client().await?.txn(txn).await
-        };
-        let answer = match self.connection.call(call).await {
-            Err(failure) if KeysFailure::of(&failure) == Some(KeysFailure::LeaseMissing) => {
-                return Ok(Swapped::LeaseMissing);
-            }
-            answer => answer?,
-        };
-        if answer.succeeded() {
-            return Ok(Swapped::Done);
-        }
-        let fenced_at = match answer.op_responses().first() {
-            Some(TxnOpResponse::Get(read)) => read.kvs().first().map(KeyValue::mod_revision),
-            _ => None,
-        };
-        Ok(if fenced_at == fence.map(|fence| fence.revision) { Swapped::Conflict } else { Swapped::Fenced })
-    }
-
     /// The most bytes that a voter's database has in use. One voter at its quota stops writes for all.
     pub async fn bytes_in_use(&self) -> Result<u64, EtcdFailure> {
         let all = self.others.iter().chain([&self.connection]).map(|voter| voter.call(Rpc::status));
@@ -321,40 +286,15 @@ impl Keys {
         Ok(all.iter().map(|status| status.db_size_in_use).max().unwrap_or_default())
     }
 
-    /// Writes `fence` and `entries` in one transaction, if the key of `fence` still has its revision. Returns the new revision.
-    /// None if it has another.
-    pub async fn commit(&self, fence: &Entry, entries: &[Entry]) -> Result<Option<i64>, EtcdFailure> {
-        let call = |rpc: Rpc| async move {
-            let puts = Vec::from_iter(entries.iter().chain([fence]).map(Entry::put));
-            rpc.client().await?.txn(Txn::new().when([fence.is_unchanged()]).and_then(puts)).await
-        };
-        let answer = self.connection.call(call).await?;
-        Ok(answer.header().map(ResponseHeader::revision).filter(|_| answer.succeeded()))
+    /// The quota that the member reports. None before etcd 3.6.
+    pub async fn quota(&self) -> Result<Option<u64>, EtcdFailure> {
+        let call = |rpc: Rpc| async move { rpc.client().await?.status().await };
+        Ok(u64::try_from(self.connection.call(call).await?.db_size_quota()).ok().filter(|quota| *quota > 0))
     }
 
-    /// Writes a key without a condition or a lease.
-    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), EtcdFailure> {
-        let call = |rpc: Rpc| async move { rpc.client().await?.put(key, value, None).await };
-        self.connection.call(call).await.map(drop)
-    }
-
-    /// Deletes all keys under `prefix`.
-    pub async fn delete_prefix(&self, prefix: &str) -> Result<(), EtcdFailure> {
-        let call = |rpc: Rpc| async move {
-            rpc.client().await?.delete(prefix, Some(DeleteOptions::new().with_prefix())).await
-        };
-        self.connection.call(call).await.map(drop)
-    }
-
-    /// Grants the lease with this ID for `ttl` seconds, unless it exists.
-    pub async fn grant(&self, id: i64, ttl: i64) -> Result<(), EtcdFailure> {
-        let call = |rpc: Rpc| async move {
-            rpc.client().await?.lease_grant(ttl, Some(LeaseGrantOptions::new().with_id(id))).await
-        };
-        match self.connection.call(call).await {
-            Err(failure) if KeysFailure::of(&failure) != Some(KeysFailure::LeaseExists) => Err(failure),
-            _ => Ok(()),
-        }
+    /// Whether authentication is on.
+    pub async fn has_auth(&self) -> Result<bool, EtcdFailure> {
+        Ok(self.connection.call(Rpc::auth_revision).await?.is_some())
     }
 }
 

@@ -28,6 +28,7 @@ mod monitor;
 mod peers;
 mod ports;
 mod reads;
+mod route;
 mod rpc;
 mod session;
 mod snapshot;
@@ -43,13 +44,14 @@ pub use credentials::{Credentials, Token};
 pub use dial::{Certificates, Deadlines, Dialer};
 pub use etcd::{Clock, Etcd};
 pub use history::{Changes, History, Watch};
-pub use keys::{Entry, Keys, LARGEST_ENTRY, Scan, Swap, Swapped};
+pub use keys::{Conditions, Entry, Keys, LARGEST_ENTRY, Scan, Swap, Swapped};
 pub use maintenance::{AlarmMember, Chunk, Snapshot};
 pub use metrics::CallObserver;
 pub use ports::{
     Added, EtcdMaintenance, EtcdReads, EtcdUsers, EtcdWrites, Growth, MayWrite, MemberReader,
     MembershipWriter, RootAccess,
 };
+pub use route::Route;
 pub use session::{LoginSource, Session};
 pub use snapshot::{ClusterAccess, Database};
 pub use tls::{Handshake, TlsConfig};

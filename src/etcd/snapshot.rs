@@ -14,14 +14,9 @@ use etcd_operator_core::{
     ids::ClusterId,
     version::EtcdVersion,
 };
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
-use crate::{
-    classify,
-    credentials::Token,
-    rpc::Rpc,
-    tls::{self, Connector, Handshake, TlsConfig},
-};
+use crate::{classify, credentials::Token, route::Route, rpc::Rpc, tls::TlsConfig};
 
 /// Timeout of every call except the stream. The caller waits for a whole snapshot anyway, so a slow member gets more time
 /// than in the operator's probes.
@@ -94,32 +89,35 @@ pub(crate) struct Connection {
 
 impl Connection {
     async fn open(access: &ClusterAccess, url: &str) -> Result<Self, EtcdFailure> {
-        let failed = |error: tonic::transport::Error| {
-            EtcdFailure::Unreachable(format!("{url}: {}", classify::chain(&error)))
-        };
-        let limited = |endpoint: Endpoint| {
-            endpoint
-                .connect_timeout(CALL_TIMEOUT)
-                .http2_keep_alive_interval(CALL_TIMEOUT)
-                .keep_alive_timeout(CALL_TIMEOUT)
-        };
-        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(failed)?;
-        let uri = endpoint.uri().clone();
-        let channel = match (&access.tls, uri.scheme_str(), uri.host()) {
-            (Some(tls), Some("https"), Some(host)) => {
-                let tls = Handshake::new(tls).map_err(|why| EtcdFailure::Tls(format!("{url}: {why}")))?;
-                let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
-                let endpoint = limited(tls::endpoint(&address, true).map_err(failed)?);
-                let open = move || tls::tcp(address.clone(), None);
-                let tls = Some((tls, host.trim_matches(['[', ']']).to_owned()));
-                endpoint.connect_with_connector(Connector::new(open, tls)).await
-            }
-            _ => limited(endpoint).connect().await,
-        };
-        let channel = channel.map_err(failed)?;
-        let connection = Self { channel, user: access.user.clone(), token: Mutex::default() };
+        Self::along(&Route::of_url(url, access.tls.as_ref())?, access.user.clone()).await
+    }
+
+    pub(crate) async fn along(route: &Route, user: Option<(String, String)>) -> Result<Self, EtcdFailure> {
+        let connection = Self { channel: route.connect(CALL_TIMEOUT).await?, user, token: Mutex::default() };
         connection.log_in().await?;
         Ok(connection)
+    }
+
+    /// Starts the snapshot stream of the member with this Status, which has reached `revision`.
+    pub(crate) async fn stream_database(
+        &self,
+        member: String,
+        status: &MemberStatus,
+        revision: i64,
+    ) -> Result<Database, EtcdFailure> {
+        let stream = self.rpc(STREAM_TIMEOUT)?.snapshot().await;
+        // The alarm may have been raised since the first Status.
+        let again = self.call(Rpc::status).await;
+        Ok(Database {
+            member,
+            cluster_id: status.cluster_id,
+            version: status.version,
+            size: status.db_size,
+            revision,
+            corrupt: status.has_alarm(Alarm::Corrupt)
+                || again.is_ok_and(|status| status.has_alarm(Alarm::Corrupt)),
+            stream: stream.map_err(|error| classify::classify(&error))?,
+        })
     }
 
     async fn log_in(&self) -> Result<(), EtcdFailure> {
@@ -200,21 +198,7 @@ impl ClusterAccess {
         let (voters, mut last) = self.reachable_voters().await?;
         for (member, connection, status) in voters {
             match connection.call(Rpc::revision).await {
-                Ok(revision) => {
-                    let stream = connection.rpc(STREAM_TIMEOUT)?.snapshot().await;
-                    // The alarm may have been raised since the first Status.
-                    let again = connection.call(Rpc::status).await;
-                    return Ok(Database {
-                        member,
-                        cluster_id: status.cluster_id,
-                        version: status.version,
-                        size: status.db_size,
-                        revision,
-                        corrupt: status.has_alarm(Alarm::Corrupt)
-                            || again.is_ok_and(|status| status.has_alarm(Alarm::Corrupt)),
-                        stream: stream.map_err(|error| classify::classify(&error))?,
-                    });
-                }
+                Ok(revision) => return connection.stream_database(member, &status, revision).await,
                 Err(failure) => last = failure,
             }
         }

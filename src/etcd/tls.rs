@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use etcd_operator_pki::{Untrusted, client_config};
+use etcd_operator_pki::{Untrusted, client_config, unverified_client_config};
 use futures::{FutureExt as _, future::BoxFuture};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, client::Resumption, pki_types::ServerName};
@@ -34,13 +34,27 @@ impl TlsConfig {
     /// Parses the CA bundle that signed the members' certificates, and the client certificate and key for mTLS. All are PEM.
     /// [`Handshake::new`] reports what is wrong with them.
     pub fn new(ca: &str, identity: Option<&(String, String)>) -> Self {
+        Self::parse(Some(ca), identity)
+    }
+
+    /// The same for a client that accepts any certificate of a member.
+    pub fn unverified(identity: Option<&(String, String)>) -> Self {
+        Self::parse(None, identity)
+    }
+
+    fn parse(ca: Option<&str>, identity: Option<&(String, String)>) -> Self {
         let identity = identity.map(|(certificate, key)| (certificate.as_bytes(), key.as_bytes()));
         let mut digest = Sha256::new();
-        for file in [ca.as_bytes()].into_iter().chain(identity.into_iter().flat_map(<[&[u8]; 2]>::from)) {
+        for file in ca.map(str::as_bytes).into_iter().chain(identity.into_iter().flat_map(<[&[u8]; 2]>::from))
+        {
             digest.update(file.len().to_le_bytes());
             digest.update(file);
         }
-        let client = client_config(ca.as_bytes(), identity).map(|mut config| {
+        let client = match ca {
+            Some(ca) => client_config(ca.as_bytes(), identity),
+            None => unverified_client_config(identity),
+        };
+        let client = client.map(|mut config| {
             config.alpn_protocols = vec![H2.to_vec()];
             // A resumed handshake would save our signature, which takes 7 ms with RSA 4096. But the member presents no
             // certificate in it, so the operator would not see what new clients see. And a ticket of Go holds the client's

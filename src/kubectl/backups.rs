@@ -1,7 +1,8 @@
 //! The backups of a cluster, as its EtcdSnapshotSchedules and EtcdSnapshots record them. No store is read.
 
 use etcd_operator_api::{
-    EtcdSnapshot, EtcdSnapshotSchedule, Reason, RestorableWindow, SnapshotArtifact, SnapshotPhase, conditions,
+    EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, Reason, RestorableWindow, SnapshotArtifact,
+    SnapshotPhase, conditions,
 };
 use etcd_operator_core::{
     diagnosis::BackupView,
@@ -47,7 +48,7 @@ impl Stored<'_> {
 
     /// Whether a restore may choose it by its time. The copy before a restore in place has the data that was to be replaced.
     pub(crate) fn is_candidate(&self) -> bool {
-        self.is_good() && !self.object.name_any().ends_with("-before-restore")
+        self.is_good() && !precedes_restore(self.object)
     }
 
     pub(crate) fn is_good(&self) -> bool {
@@ -116,6 +117,22 @@ impl Backups {
         self.schedules.iter().flat_map(windows)
     }
 
+    /// Whether only the backups of an earlier cluster of this name have the revision. etcd's own revision of that number is then other data.
+    pub(crate) fn is_of_former_cluster(&self, revision: i64, cluster: &EtcdCluster) -> bool {
+        let stored = self.stored();
+        let at_revision = stored.iter().filter(|it| it.artifact.revision == Some(revision));
+        let windows = self
+            .windows()
+            .filter(|it| it.from_revision <= revision && (revision <= it.to_revision || self.is_growing(it)));
+        let ids = Vec::from_iter(
+            at_revision
+                .filter_map(|it| it.artifact.cluster_id.as_ref())
+                .chain(windows.map(|it| &it.cluster_id)),
+        );
+        let own = cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref());
+        !ids.is_empty() && own.is_some_and(|own| !ids.contains(&own))
+    }
+
     /// Whether a recorder that works adds to this window. Its status is written only every five minutes.
     pub(crate) fn is_growing(&self, window: &RestorableWindow) -> bool {
         self.schedules.iter().any(|it| {
@@ -143,12 +160,15 @@ impl Backups {
                 .is_some_and(|(reason, _)| reason.is_warning() || *reason == Reason::SnapshotStored)
         };
         // The operator's own, as before an upgrade, are reported by the change that needs them.
-        let own = self
-            .snapshots
-            .iter()
-            .filter(|it| it.owner_references().iter().all(|owner| owner.kind != "EtcdCluster"));
+        let own = self.snapshots.iter().filter(|it| {
+            !precedes_restore(it) && it.owner_references().iter().all(|owner| owner.kind != "EtcdCluster")
+        });
         own.filter_map(view).rfind(tells).into_iter().collect()
     }
+}
+
+fn precedes_restore(snapshot: &EtcdSnapshot) -> bool {
+    snapshot.name_any().ends_with("-before-restore")
 }
 
 /// The windows of one schedule, oldest first. The last grows between two updates of the status.

@@ -52,7 +52,15 @@ const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
 /// # Errors
 /// A message that says what is wrong with one of the files.
 pub fn client_config(ca: &[u8], identity: Option<(&[u8], &[u8])>) -> Result<ClientConfig, String> {
-    config(ca, identity, None)
+    config(Verifier::of(ca, None)?, identity)
+}
+
+/// The same for a client that accepts any server, as etcdctl does with `--insecure-skip-tls-verify`.
+///
+/// # Errors
+/// A message that says what is wrong with one of the files.
+pub fn unverified_client_config(identity: Option<(&[u8], &[u8])>) -> Result<ClientConfig, String> {
+    config(Verifier { roots: Box::default(), hidden: None, webpki: None, accepts_any: true }, identity)
 }
 
 /// A client of an object store. It accepts a server that webpki verifies against `roots`, or that Go's rules verify against
@@ -66,26 +74,15 @@ pub fn object_store_config(roots: &[CertificateDer<'static>], ca: &[u8]) -> Resu
         roots.iter().cloned().chain(blocks(ca).into_iter().map(|block| block.der.into())),
     );
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(all), PROVIDER.clone()).build();
-    config(ca, None, Some(webpki.map_err(|error| error.to_string())?))
+    config(Verifier::of(ca, Some(webpki.map_err(|error| error.to_string())?))?, None)
 }
 
-fn config(
-    ca: &[u8],
-    identity: Option<(&[u8], &[u8])>,
-    webpki: Option<Arc<WebPkiServerVerifier>>,
-) -> Result<ClientConfig, String> {
-    // `ca` may join several Secrets. A bad certificate in one must not lock the client out.
-    let roots = blocks(ca).into_iter().filter(|block| Certificate::parse(&block.der).is_ok());
-    let roots: Box<[_]> = roots.map(|block| SharedBytes::new(&block.der)).collect();
-    if roots.is_empty() {
-        parse_ca_bundle(Some(ca))?;
-    }
-    let hidden = check_encoding(CA_CRT, ca, LABEL).err().map(String::into_boxed_str);
+fn config(verifier: Verifier, identity: Option<(&[u8], &[u8])>) -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { roots, hidden, webpki }));
+        .with_custom_certificate_verifier(Arc::new(verifier));
     let Some((certificate, key)) = identity else { return Ok(builder.with_no_client_auth()) };
     let identity = Identity::new(certificate, key)
         .map_err(|why| check_pair_encoding(certificate, key).err().map_or(why, |causes| causes.join("; ")))?;
@@ -133,9 +130,21 @@ struct Verifier {
     hidden: Option<Box<str>>,
     /// A certificate that webpki accepts needs no further check.
     webpki: Option<Arc<WebPkiServerVerifier>>,
+    accepts_any: bool,
 }
 
 impl Verifier {
+    fn of(ca: &[u8], webpki: Option<Arc<WebPkiServerVerifier>>) -> Result<Self, String> {
+        // `ca` may join several Secrets. A bad certificate in one must not lock the client out.
+        let roots = blocks(ca).into_iter().filter(|block| Certificate::parse(&block.der).is_ok());
+        let roots: Box<[_]> = roots.map(|block| SharedBytes::new(&block.der)).collect();
+        if roots.is_empty() {
+            parse_ca_bundle(Some(ca))?;
+        }
+        let hidden = check_encoding(CA_CRT, ca, LABEL).err().map(String::into_boxed_str);
+        Ok(Self { roots, hidden, webpki, accepts_any: false })
+    }
+
     fn verify(&self, leaf: &[u8], rest: &[CertificateDer<'_>], host: &str, now: u64) -> Result<(), Error> {
         let leaf = Certificate::parse_presented(leaf).map_err(untrusted)?;
         let rest = rest.iter().map(|der| Certificate::parse_presented(der));
@@ -203,7 +212,9 @@ impl ServerCertVerifier for Verifier {
         {
             return Ok(verified);
         }
-        self.verify(leaf, rest, &name.to_str(), now.as_secs())?;
+        if !self.accepts_any {
+            self.verify(leaf, rest, &name.to_str(), now.as_secs())?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 

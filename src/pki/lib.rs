@@ -27,7 +27,7 @@ mod verdicts;
 mod verify;
 
 pub use certificate::{Purpose, Validity};
-pub use client::{PROVIDER, Untrusted, client_config, object_store_config};
+pub use client::{PROVIDER, Untrusted, client_config, object_store_config, unverified_client_config};
 pub use handshake_size::check_chain_size;
 pub use identity::{ClientCertificates, TlsFiles, choose_client};
 pub use issue::{Issued, Request, Signer, issue, issue_ca, issue_crl};

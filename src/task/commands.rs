@@ -147,8 +147,14 @@ pub struct RestorePrefix {
     pub keeps_history: bool,
     /// When its data was last restored in place or recovered, in seconds. 0 if it never was.
     pub data_replaced: i64,
-    /// The backup.
-    pub source: Source,
+    /// Whether another EtcdPrefixRestore of the cluster has not ended, and so must still find the record of this one.
+    pub keeps_record: bool,
+    /// The backup. None if etcd has the revisions.
+    pub source: Option<Source>,
+    /// Its `revision`.
+    pub revision: Option<i64>,
+    /// Its `undo`.
+    pub undo: Option<Undo>,
     /// Where the backup is unpacked.
     pub scratch: PathBuf,
     /// The EtcdPrefixRestore's name.
@@ -161,12 +167,25 @@ pub struct RestorePrefix {
     pub expires: Option<i64>,
     /// Its `prefix`.
     pub prefix: String,
+    /// Its `match`.
+    pub patterns: Vec<String>,
+    /// Its `allowOldEncryptionKey`.
+    pub allows_old_encryption_key: bool,
     /// Its `existingKeys`.
     pub existing_keys: ExistingKeys,
     /// Its `keepWritesAfter`.
     pub keep_writes_after: Option<i64>,
     /// Its `dryRun`.
     pub is_dry_run: bool,
+}
+
+/// The writes that are taken back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undo {
+    /// Revisions and ranges, as the user has typed them.
+    pub revisions: String,
+    /// Whether their puts stay.
+    pub only_deletes: bool,
 }
 
 /// What happens if there are keys under the prefix.

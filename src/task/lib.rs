@@ -13,8 +13,8 @@ pub mod variables;
 pub use cluster::{ClientTlsMode, Etcd, Limits, Member, Origin, Tls};
 pub use commands::{
     Content, Delete, ExistingKeys, Find, InPlace, KeepFrom, MountedCredentials, Newest, RUN, RaiseRevision,
-    Record, Replaced, Restore, RestorePrefix, Snapshot, Task, Verify,
+    Record, Replaced, Restore, RestorePrefix, Snapshot, Task, Undo, Verify,
 };
-pub use outcome::{Artifact, Cause, Changes, Error, Outcome, Restored};
+pub use outcome::{Artifact, Cause, Changes, Error, Named, Outcome, Restored};
 pub use recorder::{Listing, RecorderReport, Window};
 pub use store::{Azure, Gcs, MountedKeys, Packing, Point, S3, Source, Store, Target, Trust, Volume};

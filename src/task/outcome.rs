@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 /// How an attempt at a task has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::large_enum_variant, reason = "a Pod has only one")]
 pub enum Outcome {
     /// A snapshot is stored, or a prefix is restored.
     Stored(Artifact),
@@ -102,6 +103,23 @@ pub struct Artifact {
     /// What a prefix restore has done with the keys, or would do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
+    /// Which keys those are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub named: Option<Box<Named>>,
+}
+
+/// The keys and revisions of a restore or an undo. Bytes that are not text are written as `\xNN`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Named {
+    /// The first keys that are written or deleted.
+    pub keys: Vec<String>,
+    /// The first keys that are left alone, because a client has written them since.
+    pub left_alone: Vec<String>,
+    /// The revisions that it has written, as an undo takes them. Empty if there are none.
+    pub revisions: String,
+    /// Empty if `revisions` have no other writes. Else patterns that match all its keys.
+    pub patterns: Vec<String>,
 }
 
 /// Numbers of keys in the restore of a prefix.

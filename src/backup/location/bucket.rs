@@ -94,6 +94,13 @@ impl Location for Bucket {
                 }))
             }
             Err(Error::NotFound { .. }) => Ok(None),
+            // The answer to a HEAD request has no body, and so no code.
+            Err(error @ Error::PermissionDenied { .. }) => {
+                let first_byte = GetOptions { range: Some(GetRange::Bounded(0..1)), ..Default::default() };
+                let with_code = self.object().store.get_opts(&self.object().file, first_byte).await.err();
+                let with_code = with_code.filter(|error| matches!(error, Error::PermissionDenied { .. }));
+                Err(self.failure("check", &with_code.unwrap_or(error)))
+            }
             Err(error) => Err(self.failure("check", &error)),
         }
     }

@@ -32,8 +32,12 @@ pub(super) const RETIRED_KEY: &[&str] = &["KMS.Disabled", "KMS.KMSInvalidState",
 /// rustls's errors for a certificate of another CA.
 const UNKNOWN_CA: [&str; 2] = ["UnknownIssuer", "CaUsedAsEndEntity"];
 
-/// What stores answer about the state of an object, and what that means. The status code alone would blame the credentials.
-const STATES: [(&[&str], &str); 3] = [
+/// What stores answer about the clock or the state of an object, and what that means. The status code alone would blame the credentials.
+const STATES: [(&[&str], &str); 4] = [
+    (
+        &["RequestTimeTooSkewed"],
+        "the clocks of the store and of this machine differ too much. Correct the one that is wrong",
+    ),
     (RETIRED_KEY, "its KMS key is disabled or deleted"),
     (
         &["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"],

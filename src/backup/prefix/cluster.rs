@@ -1,21 +1,22 @@
-//! The keys of the prefix as they were when the restore began, and the fate of each key.
+//! The cluster's keys that a restore or an undo may write, and the fate of each key.
 
 use std::{
     collections::{HashMap, HashSet},
     hash::{BuildHasher as _, RandomState},
 };
 
+use bytes::Bytes;
 use etcd_operator_core::{
     etcd::{EtcdFailure, Refusal},
     kinds::prefix_restore::{Fate, Live, Saved, fate, footprint},
 };
 use etcd_operator_etcd::Keys;
-use etcd_operator_task::ExistingKeys;
+use prost::Message as _;
 
-use super::{etcd_failure, record::Start, request::Request};
+use super::{record::Start, request::Request, spool::Spool};
 use crate::{
-    failure::Failure,
-    object::{Pair, RECORDS},
+    failure::{Failure, etcd_failure},
+    object::Pair,
 };
 
 /// A key of the cluster, without its bytes.
@@ -24,56 +25,81 @@ pub(super) struct Known {
     /// Its [`footprint`].
     pub(super) bytes: u32,
     content: u64,
+    /// Whether a client has written it since the restore began, or since the writes that are taken back.
+    pub(super) is_newer: bool,
     is_in_backup: bool,
 }
 
 /// Each key is held as 128 bits of a keyed hash.
 pub(super) struct Cluster {
     keys: HashMap<[u64; 2], Known>,
-    /// Keys that clients have deleted since the restore began, and that a compaction has hidden.
+    /// The bytes of those keys.
+    names: Spool,
+    /// Keys that clients have deleted since, and that `keys` does not show.
     deleted: HashSet<[u64; 2]>,
     hashers: [RandomState; 2],
-    /// The leases that exist. None if the restore grants its own leases.
+    /// The leases that exist. None if the restore grants its own leases, or needs none.
     pub(super) leases: Option<HashSet<i64>>,
     /// The revision up to which a compaction may hide that clients have deleted keys. None if no deletion is hidden.
     pub(super) hidden_until: Option<i64>,
-    begun: i64,
     replaces: bool,
 }
 
 impl Cluster {
-    /// After a compaction, it reads the present.
-    pub(super) async fn read(request: &Request, etcd: &Keys, start: Start) -> Result<Self, Failure> {
-        let scan = match etcd.scan_at(&request.prefix, start.begun).await {
-            Err(EtcdFailure::Refused(Refusal::Compacted)) => etcd.scan(&request.prefix).await,
-            scan => scan,
-        };
-        let mut scan = scan.map_err(etcd_failure)?;
-        let mut cluster = Self {
-            keys: HashMap::with_capacity(scan.count as usize),
-            deleted: HashSet::new(),
-            hashers: Default::default(),
-            leases: None,
-            hidden_until: None,
-            begun: start.begun,
-            replaces: request.existing_keys == ExistingKeys::Replace,
-        };
-        let mut survivors = 0;
-        while let Some(page) = etcd.page_across_compactions(&mut scan).await.map_err(etcd_failure)? {
-            survivors += page.iter().filter(|entry| entry.created <= start.begun).count() as u64;
-            for entry in page.iter().filter(|entry| !entry.key.starts_with(RECORDS.as_bytes())) {
-                let known = Known {
-                    revision: entry.revision,
-                    bytes: footprint(entry.key.len(), entry.value.len()) as u32,
-                    content: cluster.hash_content(&entry.value, entry.lease),
-                    is_in_backup: false,
-                };
-                cluster.keys.insert(cluster.hash_key(&entry.key), known);
+    /// Only if it `replaces` does an existing key change.
+    pub(super) fn new(request: &Request, replaces: bool) -> Result<Self, Failure> {
+        let (keys, deleted, hashers) = Default::default();
+        let names = Spool::create(request.scratch.join("live-keys"))?;
+        Ok(Self { keys, names, deleted, hashers, leases: None, hidden_until: None, replaces })
+    }
+
+    /// The keys as they were when the restore began. After a compaction, it reads the present.
+    pub(super) async fn read(
+        request: &Request,
+        etcd: &Keys,
+        start: Start,
+        replaces: bool,
+    ) -> Result<Self, Failure> {
+        let (mut cluster, mut survivors, mut latest) = (Self::new(request, replaces)?, 0, start.begun);
+        for stem in request.selection.list_stems() {
+            let scan = match etcd.scan_at(&stem, start.begun).await {
+                Err(EtcdFailure::Refused(Refusal::Compacted)) => etcd.scan(&stem).await,
+                scan => scan,
+            };
+            let mut scan = scan.map_err(etcd_failure)?;
+            while let Some(page) = etcd.page_across_compactions(&mut scan).await.map_err(etcd_failure)? {
+                survivors += page.iter().filter(|entry| entry.created <= start.begun).count() as u64;
+                for pair in
+                    page.into_iter().filter(|entry| request.selection.allows(&entry.key)).map(Pair::from)
+                {
+                    let known = Known { is_newer: pair.revision > start.begun, ..cluster.summarize(&pair) };
+                    cluster.insert(pair.key, known)?;
+                }
             }
+            latest = latest.max(scan.revision);
         }
-        let is_whole = scan.revision == start.begun || start.existing == Some(survivors);
-        cluster.hidden_until = (!is_whole).then_some(scan.revision);
+        cluster.hidden_until = (latest > start.begun && start.existing != Some(survivors)).then_some(latest);
+        cluster.flush()?;
         Ok(cluster)
+    }
+
+    pub(super) fn summarize(&self, pair: &Pair) -> Known {
+        Known {
+            revision: pair.revision,
+            bytes: footprint(pair.key.len(), pair.value.len()) as u32,
+            content: self.hash_content(&pair.value, pair.lease),
+            is_newer: false,
+            is_in_backup: false,
+        }
+    }
+
+    pub(super) fn insert(&mut self, key: Bytes, known: Known) -> Result<(), Failure> {
+        self.keys.insert(self.hash_key(&key), known);
+        self.names.add(&Pair { key, ..Pair::default() }.encode_to_vec()).map(drop)
+    }
+
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        self.names.flush()
     }
 
     fn hash_key(&self, key: &[u8]) -> [u64; 2] {
@@ -88,10 +114,6 @@ impl Cluster {
         self.keys.len() as u64
     }
 
-    pub(super) fn find(&self, key: &[u8]) -> Option<&Known> {
-        self.keys.get(&self.hash_key(key))
-    }
-
     pub(super) fn mark_in_backup(&mut self, key: &[u8]) {
         let id = self.hash_key(key);
         self.keys.entry(id).and_modify(|known| known.is_in_backup = true);
@@ -100,10 +122,6 @@ impl Cluster {
     pub(super) fn mark_deleted(&mut self, key: &[u8]) {
         let id = self.hash_key(key);
         self.deleted.insert(id);
-    }
-
-    fn live(&self, known: &Known) -> Live {
-        Live { content: known.content, is_newer: known.revision > self.begun }
     }
 
     /// The fate of a key of the backup, and what is known of that key in the cluster.
@@ -118,16 +136,26 @@ impl Cluster {
             lease_has_ended: pair.lease != 0
                 && self.leases.as_ref().is_some_and(|leases| !leases.contains(&pair.lease)),
         };
-        (fate(Some(saved), known.map(|known| self.live(known)), self.replaces), known)
+        (fate(Some(saved), known.map(Known::to_live), self.replaces), known)
     }
 
-    /// The fate of a key that the backup lacks. None if [`Self::mark_in_backup`] has seen the key.
-    pub(super) fn judge_absent(&self, known: &Known) -> Option<Fate> {
-        (!known.is_in_backup).then(|| fate(None, Some(self.live(known)), self.replaces))
+    /// The keys that [`Self::mark_in_backup`] has not seen, each with its fate and its revision.
+    pub(super) fn judge_the_rest(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<(Fate, Pair), Failure>>, Failure> {
+        let judge = |pair: Pair| {
+            let known = self.keys.get(&self.hash_key(&pair.key)).filter(|known| !known.is_in_backup)?;
+            Some((
+                fate(None, Some(known.to_live()), self.replaces),
+                Pair { revision: known.revision, ..pair },
+            ))
+        };
+        Ok(self.names.open()?.filter_map(move |pair| pair.map(judge).transpose()))
     }
+}
 
-    /// The fates of all keys that the backup lacks.
-    pub(super) fn judge_the_rest(&self) -> impl Iterator<Item = Fate> {
-        self.keys.values().filter_map(|known| self.judge_absent(known))
+impl Known {
+    fn to_live(&self) -> Live {
+        Live { content: self.content, is_newer: self.is_newer }
     }
 }

@@ -1,41 +1,41 @@
 //! Finds in the continuous backup which keys clients have deleted since a restore began, after etcd has compacted that history.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use etcd_operator_core::{ids::ClusterId, kinds::windows::Target};
 use tokio::time::{Instant, sleep};
 
-use super::request::Request;
 use crate::{
     catalog::plan::STORED_WITHIN,
     failure::Failure,
-    history::{History, Item, Query},
+    history::{Item, Query, Recording},
+    selection::Selection,
     settings::Settings,
 };
 
-/// Visits each key under the prefix that was deleted after revision `after`, up to revision `until`. Returns whether the source's folder has
-/// all those revisions of this cluster.
+/// Visits each selected key that was deleted after revision `after`, up to revision `until`. Returns whether the source's folder has
+/// all those revisions of this cluster and recovery.
 pub(super) async fn find(
-    Request { settings, prefix, recovery, .. }: &Request,
-    cluster: ClusterId,
-    (after, until): (i64, i64),
+    settings: &Settings,
+    selection: &Selection,
+    (cluster, recovery, Range { start: after, end: until }): (ClusterId, u64, Range<i64>),
     mut visit: impl FnMut(&[u8]),
 ) -> Result<bool, Failure> {
     let settings = Settings { cluster: Some(cluster.to_string()), ..settings.clone() };
     let query = Query {
-        prefix: prefix.as_str().into(),
+        selection: selection.clone(),
         since: Target::Revision(after + 1),
         until: Target::Revision(until),
     };
     let deadline = Instant::now() + STORED_WITHIN;
     let history = loop {
-        let mut history = match History::open(&settings, query.clone()).await {
+        let mut history = match Recording::open(&settings, query.clone()).await {
             Err(Failure::Permanent(_)) => return Ok(false),
             history => history?,
         };
         // An earlier run has ended in a gap, or before a recovery.
         let span =
-            history.keep_last_run().filter(|span| span.recovery == *recovery && span.from.revision <= after);
+            history.keep_last_run().filter(|span| span.recovery == recovery && span.from.revision <= after);
         match span {
             Some(span) if span.to.revision >= until => break history,
             // The recorder stores the last writes within its interval.
@@ -44,14 +44,14 @@ pub(super) async fn find(
         }
     };
     let mut is_whole = true;
-    let read = history.read(|item| {
+    let mut note = |item: Item| {
         match item {
             Item::Write(write) if write.value.is_none() => visit(&write.key),
             Item::Gap(_) => is_whole = false,
             Item::Write(_) | Item::Begin { .. } => {}
         }
         Ok::<(), Failure>(())
-    });
-    read.await?;
+    };
+    history.read(None, &mut note).await?;
     Ok(is_whole)
 }

@@ -1,8 +1,8 @@
 //! The keys in etcd that record the progress of a prefix restore.
 //!
 //! They are in etcd because only there can they change atomically with the restored keys. Each transaction requires the record
-//! unchanged, which fences a Pod on a lost node, and writes the key of its [`Lane`]. The record stays after the restore: the Pod may be
-//! lost before the status says Complete.
+//! unchanged, which fences a Pod on a lost node, and writes the key of its [`Lane`]. All these keys have one lease, so they go even if no Pod
+//! finishes the restore.
 
 use etcd_operator_core::kinds::prefix_restore::{Fate, overlap};
 use etcd_operator_etcd::{Entry, Keys};
@@ -10,11 +10,17 @@ use etcd_operator_task::{Artifact, Changes};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::etcd_failure;
-use crate::{failure::Failure, object::RECORDS};
+use super::{extract::derive_lease, receipt::refuse_copy};
+use crate::{
+    failure::{Failure, etcd_failure},
+    object::RECORDS,
+};
 
 /// Transactions in flight side by side. Stored progress depends on this number.
 pub(super) const LANES: usize = 128;
+
+/// Seconds for which a record outlasts the expiry of its request. No attempt begins anew after that expiry.
+const LIFETIME: i64 = 24 * 3_600;
 
 /// The arithmetic of [`Changes`].
 pub(super) trait Tally {
@@ -112,6 +118,9 @@ pub(super) struct Progress {
     /// compaction even without proof that clients have deleted none.
     #[serde(default)]
     pub(super) needs_proof: bool,
+    /// Whether indices count the keys in the order of their creation. An earlier release took them as the backup has them.
+    #[serde(default)]
+    pub(super) is_by_creation: bool,
 }
 
 /// How far a restore is.
@@ -136,6 +145,10 @@ pub(super) enum Stage {
 pub(super) struct Record {
     key: Vec<u8>,
     pub(super) revision: i64,
+    /// 0 in the record of an earlier release.
+    lease: i64,
+    /// The TTL that its lease gets.
+    ttl: i64,
     prefix: String,
     /// Of its EtcdPrefixRestore. None in the record of an earlier release.
     name: Option<String>,
@@ -147,30 +160,27 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// `patience` is the seconds until the request expires.
     pub(super) async fn read(
         etcd: &Keys,
         uid: &str,
         name: String,
-        prefix: &str,
-        created: i64,
+        prefix: String,
+        (created, patience): (i64, i64),
     ) -> Result<Self, Failure> {
-        let key = format!("{RECORDS}{uid}").into_bytes();
+        let (key, lease, ttl) =
+            (format!("{RECORDS}{uid}").into_bytes(), derive_lease(uid), patience + LIFETIME);
         Ok(match etcd.get(&key).await.map_err(etcd_failure)? {
-            Some((value, revision)) => Self::decode(key, &value, revision),
-            None => Self {
-                key,
-                revision: 0,
-                prefix: prefix.to_owned(),
-                name: Some(name),
-                created,
-                checksum: Value::Null,
-                stage: Stage::New,
-            },
+            Some(entry) => Self { lease, ttl, ..Self::decode(entry) },
+            None => {
+                let (name, checksum, stage) = (Some(name), Value::Null, Stage::New);
+                Self { key, revision: 0, lease, ttl, prefix, name, created, checksum, stage }
+            }
         })
     }
 
-    fn decode(key: Vec<u8>, value: &[u8], revision: i64) -> Self {
-        let all: Value = serde_json::from_slice(value).unwrap_or_default();
+    fn decode(Entry { key, value, revision, lease, .. }: Entry) -> Self {
+        let all: Value = serde_json::from_slice(&value).unwrap_or_default();
         let stage = match (all["stage"].as_str(), all["written"].as_u64()) {
             (Some("begun"), _) => Start::deserialize(&all["start"]).map_or(Stage::Superseded, Stage::Begun),
             (Some("clearing"), _) => Stage::Clearing,
@@ -187,7 +197,7 @@ impl Record {
         let prefix = all["prefix"].as_str().unwrap_or_default().to_owned();
         let created = all["created"].as_i64().unwrap_or_default();
         let name = all["name"].as_str().map(str::to_owned);
-        Self { key, revision, prefix, name, created, checksum: all["checksum"].clone(), stage }
+        Self { key, revision, lease, ttl: 0, prefix, name, created, checksum: all["checksum"].clone(), stage }
     }
 
     fn encode(&self, stage: &Stage) -> Entry {
@@ -213,7 +223,7 @@ impl Record {
 
     /// The record's key, with the revision that it has unless another Pod has taken over.
     pub(super) fn fence(&self) -> Entry {
-        Entry { key: self.key.clone(), revision: self.revision, ..Entry::default() }
+        Entry { key: self.key.clone(), revision: self.revision, lease: self.lease, ..Entry::default() }
     }
 
     /// What the keys of its lanes begin with, before their number. A UID has no dot.
@@ -223,7 +233,7 @@ impl Record {
 
     pub(super) fn encode_lane(&self, number: usize, lane: Lane) -> Entry {
         let key = format!("{}{number}", self.lane_prefix()).into_bytes();
-        Entry { key, value: lane.encode(), ..Entry::default() }
+        Entry { key, value: lane.encode(), lease: self.lease, ..Entry::default() }
     }
 
     pub(super) async fn read_lanes(&self, etcd: &Keys) -> Result<Vec<Lane>, Failure> {
@@ -248,7 +258,13 @@ impl Record {
     }
 
     pub(super) async fn reach(&mut self, etcd: &Keys, stage: Stage) -> Result<(), Failure> {
+        etcd.grant(self.lease, self.ttl).await.map_err(etcd_failure)?;
         self.commit(etcd, stage, &[]).await
+    }
+
+    /// Deletes the record with its lanes.
+    pub(super) async fn delete(&self, etcd: &Keys) -> Result<(), Failure> {
+        etcd.revoke(self.lease).await.map_err(etcd_failure)
     }
 
     /// Writes `entries` and reaches `stage`, both or neither.
@@ -268,7 +284,7 @@ impl Record {
         let (mut overlapping, mut scan) = (Vec::new(), etcd.scan(RECORDS).await.map_err(etcd_failure)?);
         while let Some(page) = etcd.page_across_compactions(&mut scan).await.map_err(etcd_failure)? {
             let records = page.into_iter().filter(|entry| !entry.key[RECORDS.len()..].contains(&b'.'));
-            let all = records.map(|entry| Self::decode(entry.key, &entry.value, entry.revision));
+            let all = records.map(Self::decode);
             overlapping.extend(all.filter(|other| {
                 other.key != self.key && !other.is_unclaimed() && overlap(&other.prefix, &self.prefix)
             }));
@@ -296,10 +312,7 @@ impl Record {
             is_same && matches!(other.stage, Stage::Done(_))
         };
         if let Some(name) = overlapping.iter().find(is_repeated).and_then(|other| other.name.as_ref()) {
-            return Err(Failure::Permanent(format!(
-                "an EtcdPrefixRestore named {name} has restored this source under {} before, and this one may only be its copy from Git. To restore it again, choose another name",
-                self.prefix
-            )));
+            return Err(refuse_copy(name));
         }
         let (stage, begun) = (Stage::Merging(progress.clone()), progress.start.begun);
         self.reach(etcd, stage.clone()).await?;

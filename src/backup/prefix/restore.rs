@@ -1,52 +1,65 @@
 //! Carries out an EtcdPrefixRestore, once.
 
-use etcd_operator_core::{
-    etcd::{EtcdFailure, Refusal},
-    kinds::prefix_restore::{self, unfinished},
-};
+use etcd_operator_core::kinds::prefix_restore::{self, unfinished};
 use etcd_operator_etcd::Keys;
-use etcd_operator_task::{Artifact, Cause, Error, ExistingKeys, Limits, RestorePrefix};
+use etcd_operator_task::{self as task, Artifact, Cause, Error, Limits, Point, RestorePrefix};
+use serde_json::json;
 
 use super::{
-    check_prefix, etcd_failure,
-    extract::Source,
-    file, merge,
-    record::{Record, Stage, Start},
+    attempt::{Restore, describe},
+    merge::Merge,
+    receipt::{Holder, Receipt, refuse_copy},
+    record::{Record, Stage},
     request::Request,
+    undo::Undo,
 };
 use crate::{
-    connection::Connection, environment::Environment, export::target_of, failure::Failure, location,
-    settings::Settings,
+    connection::Connection, environment::Environment, failure::Failure, history::Retained,
+    selection::Selection, settings::Settings,
 };
 
-/// Restores the prefix, unless the record says that it is done.
+const EXPIRED: &str = "the restore has expired and never acts";
+
+/// Restores the keys, unless the record or the receipt says that this is done.
 pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> Result<Artifact, Error> {
     let RestorePrefix {
         etcd,
         recovery,
-        limits,
+        limits: Limits { database, request, operations },
         keeps_history,
         data_replaced,
+        keeps_record,
         source,
+        revision,
+        undo,
         scratch,
         name,
         uid,
         created,
         expires,
         prefix,
+        patterns,
+        allows_old_encryption_key,
         existing_keys,
         keep_writes_after,
         is_dry_run,
     } = task;
-    let Limits { database, request, operations } = limits;
-    let request = Request {
-        settings: Settings::of_source(&source, environment, etcd.cluster_id.clone()),
-        point: source.target.map(|target| target.point),
+    let (selection, limits) =
+        (Selection::new(&*prefix, &patterns)?, prefix_restore::Limits { database, request, operations });
+    let point = source
+        .as_ref()
+        .and_then(|source| Some(source.target.as_ref()?.point))
+        .or(revision.map(Point::Revision));
+    let path = source.clone().map(|mut source| std::mem::take(source.store.path_mut()));
+    let identity = json!([name, prefix, patterns, path, point.map(|point| point.to_string())]);
+    let receipt = Receipt::new(&identity.to_string(), &uid);
+    let restore = Restore {
+        request: Request { selection, limits, keeps_history, allows_old_encryption_key, scratch },
+        settings: source.map(|source| Settings::of_source(&source, environment, etcd.cluster_id.clone())),
         connection: Connection::new(etcd, environment),
-        limits: prefix_restore::Limits { database, request, operations },
+        has_patterns: !patterns.is_empty(),
+        point,
         recovery,
-        keeps_history,
-        scratch,
         uid,
         prefix,
         existing_keys,
@@ -54,77 +67,67 @@ pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> R
         is_dry_run,
     };
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
-    let is_late = expires.is_some_and(|expires| now >= expires);
-    let is_overtaken = created < data_replaced && data_replaced <= now;
-    let etcd = request.connect().await?;
-    let mut record = Record::read(&etcd, &request.uid, name, &request.prefix, created).await?;
+    let patience = expires.map(|expires| expires - now);
+    // The kubelet starts a Pod whenever it can, also while no operator runs.
+    let is_late = patience.is_some_and(|seconds| seconds <= 0);
     let expired = |message: String| Err(Error { cause: Cause::Expired, message });
-    let restored = match &record.stage {
-        Stage::Done(artifact) => record.delete_lanes(&etcd).await.map(|()| Artifact::clone(artifact)),
+    let etcd = restore.connect().await?;
+    match undo {
+        Some(_) if is_late => {
+            return expired(format!("{EXPIRED}. If you still want it, create another EtcdPrefixRestore"));
+        }
+        Some(undo) => return Ok(take_back(&restore, &etcd, undo).await?),
+        None => {}
+    }
+    let (stem, times) =
+        (restore.request.selection.find_stem(), (created, patience.unwrap_or_default().max(0)));
+    let mut record = Record::read(&etcd, &restore.uid, name.clone(), stem.clone(), times).await?;
+    let unchanged = |failure: Failure| Failure::Permanent(format!("{failure}. Nothing was changed"));
+    if record.stage == Stage::New && !is_dry_run {
+        match receipt.find_holder(&etcd).await? {
+            // The counts have gone with the Pod that finished.
+            Holder::Own => return Ok(Artifact::default()),
+            Holder::Other => return Err(unchanged(refuse_copy(&name)).into()),
+            Holder::None => {}
+        }
+    }
+    let is_overtaken = created < data_replaced && data_replaced <= now;
+    let artifact = match &record.stage {
+        Stage::Done(artifact) => Ok(Artifact::clone(artifact)),
         Stage::Superseded => Err(Failure::Permanent(format!(
-            "another EtcdPrefixRestore has taken over keys under {}, so this one was left unfinished",
-            request.prefix
+            "another EtcdPrefixRestore has taken over keys under {stem}, so this one was left unfinished"
         ))),
-        // The kubelet starts a Pod whenever it can, also while no operator runs.
-        Stage::New | Stage::Begun(_) if is_late => return expired(
-            "the restore has expired and never acts, because it could not begin in time. Nothing was changed. If you still want it, create another EtcdPrefixRestore".to_owned(),
-        ),
-        Stage::Clearing if is_late => return expired(unfinished("the restore has expired and never acts")),
+        Stage::New | Stage::Begun(_) if is_late => {
+            return expired(format!(
+                "{EXPIRED}, because it could not begin in time. Nothing was changed. If you still want it, create another EtcdPrefixRestore"
+            ));
+        }
+        Stage::Clearing if is_late => return expired(unfinished(EXPIRED)),
         // An earlier attempt's record may have gone with the former data, and with it the revision after which writes are kept.
-        Stage::New if is_overtaken && request.acts_on_live_keys() => Err(Failure::Permanent(
+        Stage::New if is_overtaken && restore.acts_on_live_keys() => Err(Failure::Permanent(
             "the cluster was restored in place or recovered after this restore was requested. The restore has not changed the new data. If you still want it, create another EtcdPrefixRestore".to_owned(),
         )),
-        _ => run(&request, &etcd, &mut record).await.map_err(|failure| match failure {
+        _ => restore.run(&etcd, &mut record).await.map_err(|failure| match failure {
             Failure::Transient(_) => failure,
-            _ if record.is_unclaimed() => Failure::Permanent(format!("{failure}. Nothing was changed")),
+            _ if record.is_unclaimed() => unchanged(failure),
             _ => Failure::Permanent(unfinished(&failure.to_string())),
         }),
-    };
-    Ok(restored?)
+    }?;
+    if !is_dry_run {
+        // A member may have gone meanwhile.
+        let etcd = restore.connect().await?;
+        receipt.store(&etcd).await?;
+        if keeps_record { record.delete_lanes(&etcd).await? } else { record.delete(&etcd).await? }
+    }
+    Ok(artifact)
 }
 
-async fn run(request: &Request, etcd: &Keys, record: &mut Record) -> Result<Artifact, Failure> {
-    let start = match &record.stage {
-        Stage::Begun(start) => *start,
-        Stage::Merging(progress) => progress.start,
-        // That release wrote the record with each key, and nothing else was under the prefix.
-        Stage::Written(written) => Start { begun: record.revision, existing: Some(*written) },
-        Stage::Clearing => Start { begun: record.revision, existing: None },
-        Stage::New | Stage::Done(_) | Stage::Superseded => begin(request, etcd, record).await?,
-    };
-    merge::run(request, choose_source(request).await?, start, record).await
-}
-
-/// Records the start before the store is touched, so that no later Pod takes a client's write for an old key.
-async fn begin(request: &Request, etcd: &Keys, record: &mut Record) -> Result<Start, Failure> {
-    let now = etcd.revision().await.map_err(etcd_failure)?;
-    let begun = request.keep_writes_after.map_or(now, |begun| now.min(begun));
-    let existing = match etcd.scan_at(&request.prefix, begun).await {
-        Err(EtcdFailure::Refused(Refusal::Compacted)) => None,
-        scan => Some(scan.map_err(etcd_failure)?.count),
-    };
-    let start = Start { begun, existing };
-    if request.acts_on_live_keys() {
-        record.reach(etcd, Stage::Begun(start)).await?;
-    }
-    Ok(start)
-}
-
-async fn choose_source(request: &Request) -> Result<Source, Failure> {
-    if let Some(point) = request.point {
-        return Ok(Source::Folder(target_of(point)));
-    }
-    let location = location::source(&request.settings)?;
-    if file::is_database(&location, &request.settings).await? {
-        return Ok(Source::Snapshot);
-    }
-    check_prefix(&request.prefix)?;
-    let is_like_snapshot = request.is_dry_run
-        || request.existing_keys == ExistingKeys::Keep
-        || request.keep_writes_after.is_some();
-    Ok(if is_like_snapshot {
-        Source::PrefixFile(location)
-    } else {
-        Source::ExactFile(location, request.uid.clone())
-    })
+async fn take_back(restore: &Restore, etcd: &Keys, undo: task::Undo) -> Result<Artifact, Failure> {
+    let task::Undo { revisions, only_deletes } = undo;
+    let undo = Undo { revisions: revisions.parse().map_err(Failure::Permanent)?, only_deletes };
+    let retained = Retained::of_etcd(etcd, &restore.request.scratch, |_, _| {}).await?;
+    let mut merge =
+        Merge::of_undo(&restore.request, (etcd, &retained), restore.settings.as_ref(), &undo).await?;
+    let preview = merge.preview(etcd).await?;
+    Ok(describe(&merge, if restore.is_dry_run { preview } else { merge.write(etcd).await? }))
 }

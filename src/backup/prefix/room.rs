@@ -6,8 +6,8 @@ use etcd_operator_core::kinds::prefix_restore::footprint;
 use etcd_operator_etcd::Keys;
 use tokio::time::{Instant, sleep};
 
-use super::{etcd_failure, request::Request};
-use crate::failure::Failure;
+use super::request::Request;
+use crate::failure::{Failure, etcd_failure};
 
 /// Bytes that are written between two measurements, and so are in flight at most. The writes of all other clients wait behind them.
 const WINDOW: u64 = 1 << 20;
@@ -43,14 +43,14 @@ pub(super) async fn find_lack(
         return Ok(None);
     }
     let (taken, by, remedy) = if request.keeps_history {
-        (in_use, "the keys with their history, which a retention of 0 keeps,", "Compact the history")
+        (in_use, "the keys with their history, which the operator does not compact,", "Compact the history")
     } else {
         (measure_live_keys(etcd, in_use).await?, "the live keys", "Delete keys")
     };
     Ok((taken + needed > room).then(|| {
         format!(
             "the restore needs {} MiB and {by} take {} MiB, but a restore fills the database only up to {} MiB. {remedy}, \
-             or raise options.quotaBackendBytes and storage.size",
+             or raise the quota: options.quotaBackendBytes and storage.size",
             mib(needed),
             mib(taken),
             room >> 20

@@ -6,12 +6,12 @@ use etcd_operator_etcd::{Keys, Scan};
 use etcd_operator_task::{Artifact, Origin};
 
 use super::{
-    check_prefix, etcd_failure,
+    check_prefix,
     file::{Head, Reader, Sum, encode},
 };
 use crate::{
     connection::Connection,
-    failure::Failure,
+    failure::{Failure, etcd_failure},
     upload::{Destination, Earlier, Upload},
 };
 

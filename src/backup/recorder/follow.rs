@@ -166,7 +166,7 @@ async fn resume(history: &History, writer: &Writer<'_>) -> Result<(Watch, Vec<Ev
         let mut watch = history.watch(revision, largest).await?;
         loop {
             let mut events = match timeout(MARK * SILENT_MARKS, watch.next()).await {
-                Ok(Ok(Changes::Compacted)) => break,
+                Ok(Ok(Changes::Compacted(_))) => break,
                 Ok(changes) => events(changes?, writer)?,
                 Err(_) => return Err(history.revision().await.map_or_else(End::Etcd, |_| silent())),
             };
@@ -201,7 +201,7 @@ fn events(changes: Changes, writer: &Writer<'_>) -> Result<Vec<Event>, End> {
     let next = writer.revision() + 1;
     match changes {
         Changes::Events(events) => Ok(events),
-        Changes::Compacted => Err(End::Gap(format!("etcd has compacted revision {next}"))),
+        Changes::Compacted(_) => Err(End::Gap(format!("etcd has compacted revision {next}"))),
         Changes::TooLarge => Err(End::Gap(format!(
             "etcd has sent over {} MiB at once for revision {next}",
             backlog::BYTES >> 20

@@ -7,9 +7,10 @@ use clap::Subcommand as _;
 use super::Command;
 use crate::output::Style;
 
-const GROUPS: [(&str, &[&str]); 5] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     ("Inspect", &["status", "doctor", "health", "members", "top", "usage", "events", "volumes"]),
-    ("Back up and restore", &["backup", "history", "restore", "snapshot", "recover"]),
+    ("Undo an accident", &["history", "diff", "get", "undo"]),
+    ("Back up and restore", &["backup", "restore", "snapshot", "recover"]),
     (
         "Change members",
         &["wait", "restart", "replace-member", "remove-member", "move-leader", "pause", "resume"],

@@ -6,6 +6,7 @@ pub(crate) mod backup;
 mod cluster_names;
 mod help;
 pub(crate) mod history;
+pub(crate) mod keys;
 pub(crate) mod restore;
 
 use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf, time::Duration};
@@ -13,7 +14,12 @@ use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf, time::Duration};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::ArgValueCandidates;
 
-use self::{backup::BackupAction, history::HistoryArgs, restore::RestoreArgs};
+use self::{
+    backup::BackupAction,
+    history::HistoryArgs,
+    keys::{DiffArgs, EtcdArgs, GetArgs, UndoArgs},
+    restore::RestoreArgs,
+};
 use crate::connect::GlobalFlags;
 
 /// Inspect and diagnose etcd clusters, and do routine maintenance.
@@ -53,7 +59,11 @@ impl Arguments {
             | Command::Snapshot(SnapshotArgs { action: Some(SnapshotAction::Save { arg, .. }), .. }) => arg,
             Command::Recover(_) => return refuse("recover takes no --pod. Choose the member with --from"),
             Command::Backup { .. } => return refuse("backup takes no --pod: a backup is of a whole cluster"),
-            Command::History(_) => return refuse("history takes no --pod: it reads the cluster's backup"),
+            Command::History(_) | Command::Undo(_) | Command::Get(_) | Command::Diff(_) => {
+                return refuse(
+                    "history, undo, get and diff act on a whole cluster. Name the cluster instead of --pod",
+                );
+            }
             Command::Restore(_) | Command::Wait { .. } => {
                 return refuse("restore and wait act on a whole cluster. Name the cluster instead of --pod");
             }
@@ -85,7 +95,7 @@ pub enum Command {
     Health(ViewArgs),
     /// Show size, load and lag of each member
     Top(ViewArgs),
-    /// Show what fills the database: live keys and their history, by prefix. Downloads a snapshot to a temporary file
+    /// Show what fills the database: live keys and their history, by prefix. Downloads a snapshot to a temporary file, unless CLUSTER is a snapshot file
     Usage(UsageArgs),
     /// Show the Events of a cluster, its members, Pods, volumes and backups
     Events(ViewArgs),
@@ -111,9 +121,15 @@ pub enum Command {
     Volumes(ViewArgs),
     /// Save a snapshot to a local file, or verify a snapshot file
     Snapshot(SnapshotArgs),
-    /// Show what was written and deleted, and when. Reads the continuous backup, and prints the command that undoes a deletion
+    /// Show what was written and deleted, with the command that undoes each accident. Needs no backup
     History(HistoryArgs),
-    /// Restore one prefix while etcd serves, or all data in place or into a new cluster. Shows what will change, asks, and waits
+    /// Take back the deletions and puts of some revisions, while etcd serves. A key that was written again since is left alone
+    Undo(UndoArgs),
+    /// Print the value that a key had, byte for byte
+    Get(GetArgs),
+    /// Show how keys have changed since an earlier point
+    Diff(DiffArgs),
+    /// Restore some keys while etcd serves, or all data in place or into a new cluster. Shows what will change, asks, and waits
     Restore(RestoreArgs),
     /// Set up backups, take one now, list or verify them, or export one to a local file
     Backup {
@@ -216,6 +232,7 @@ impl Command {
         match self {
             Self::Wait { wait, .. }
             | Self::Restore(RestoreArgs { wait, .. })
+            | Self::Undo(UndoArgs { wait, .. })
             | Self::Backup { action: BackupAction::Now(backup::NowArgs { wait, .. }) } => Some(wait.output),
             Self::Alarm { action: AlarmAction::List { output, .. } } => Some(*output),
             _ => None,
@@ -281,9 +298,15 @@ pub struct UsageArgs {
     /// Number of path segments in a prefix. 2 gives /registry/pods/
     #[arg(long, default_value = "2")]
     pub depth: NonZeroUsize,
+    /// The private keys for a file.
+    #[command(flatten)]
+    pub keys: backup::KeyArgs,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,
+    /// An etcd without an EtcdCluster.
+    #[command(flatten)]
+    pub etcd: EtcdArgs,
 }
 
 /// The arguments of `recover`.

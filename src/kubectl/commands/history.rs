@@ -1,82 +1,121 @@
-//! `kubectl etcd history`: what a continuous backup has recorded, in groups or write by write.
+//! `kubectl etcd history`: what was written and deleted, in groups or write by write.
 
+mod advice;
+mod period;
 mod rows;
-mod unknown;
 
 use std::time::Duration;
 
-use etcd_operator_api::SnapshotLocation;
 use etcd_operator_backup::{
-    Settings,
-    history::{History, Item, Query, groups::Groups},
-    show_time,
+    Selection,
+    history::{Gap, GapKind, History, Item, Query, Recording, Retained, groups::Groups},
 };
 use etcd_operator_core::{kinds::windows::Target, time::Time};
 use etcd_operator_kubernetes::convert::time::from_timestamp;
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt as _;
 
-use self::{rows::Rows, unknown::Present};
+use self::{advice::Advice, rows::Rows};
 use super::{
-    Failure, Kubernetes, Screen,
-    backup::{folder, keys, point, store},
+    Failure, Screen,
+    backup::point,
+    place::{self, Place, backup::Backup},
     progress,
+    state::NO_TIMES,
 };
-use crate::{
-    args::history::HistoryArgs,
-    backups::Backups,
-    connect::{Session, quote},
-};
+use crate::{args::history::HistoryArgs, connect::Session, interrupt::Scratch};
 
 /// Without `--since`. An hour is 720 segments.
 const PERIOD: Duration = Duration::from_secs(3_600);
 /// Up to so many writes under a prefix are listed one by one.
 const LISTED: usize = 50;
+/// How long etcd is waited for if a backup can tell the history instead.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(
     session: &Session,
     args: &HistoryArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let now = Timestamp::now();
-    let query = parse_query(args, now)?;
-    let (settings, location, flags, present) = match args.folder.as_deref() {
-        Some(name) if args.options.of.is_some() || !folder::may_be_cluster(name) => {
-            if args.schedule.is_some() || args.identity_secret.is_some() {
-                return Err(Failure::refused(
-                    "--schedule and --identity-secret need the name of a cluster. For a folder, give the key with --identity",
-                ));
-            }
-            let mut settings = folder::settings(name, &args.options, session.flags.namespace.as_deref())?;
-            settings.private_keys = keys::read(&args.keys)?;
-            (settings, None, String::new(), Present::default())
-        }
-        _ => find_store(session.open().await?, args).await?,
+    let (argument, prefix) = place::split_arguments(args.folder.as_deref(), args.prefix.as_ref(), &args.etcd);
+    let (now, scratch) = (Timestamp::now(), Scratch::new()?);
+    let mut query = parse_query(args, Selection::new(&*prefix, &args.matching.patterns)?, now)?;
+    let place = Place::find(session, argument, &args.etcd, args.backup.options.of.as_deref()).await?;
+    let file = match &place {
+        Place::File(path) => Some(place::open_file(path, &args.backup.keys, scratch.path()).await?),
+        _ => None,
     };
-    progress::show("reading the continuous backup");
+    let recorded = open_recording(&place, session, args, &query).await;
+    let connected = match recorded {
+        Ok(None) if file.is_none() => Some(place.connect().await?),
+        _ => tokio::time::timeout(PATIENCE, place.connect()).await.ok().and_then(Result::ok),
+    };
+    let retained = match (&file, &connected) {
+        (Some(file), _) => Some(Retained::of_file(file)),
+        (_, Some(connected)) => {
+            Some(Retained::of_etcd(&connected.etcd, scratch.path(), progress::advance).await?)
+        }
+        _ => None,
+    };
+    let has_times = matches!(query.until, Target::Time(_))
+        || (args.since.is_some() && matches!(query.since, Target::Time(_)));
+    let recorded = match (recorded, &retained) {
+        (Ok(Some(recorded)), _) => Some(recorded),
+        (Ok(None), _) if has_times => return Err(Failure::refused(format!("{} {NO_TIMES}", place.name()))),
+        (Ok(None), _) => None,
+        (Err(why), Some(_)) if !has_times && file.is_none() => {
+            Screen::print_note(&format!(
+                "Only etcd's own revisions are shown, without times. The backup is not read: {why}"
+            ));
+            None
+        }
+        (Err(why), _) => return Err(why),
+    };
+    // Only a file is read whole without being asked. A long backlog costs etcd a snapshot.
+    if let (None, None, Some(retained)) = (&recorded, &args.since, &retained) {
+        query.since =
+            if file.is_some() { Target::Revision(retained.oldest + 1) } else { Target::Time(Time(0)) };
+    }
     let history =
-        History::open(&settings, query.clone()).await.map_err(|failure| match (&failure, &location) {
-            (etcd_operator_backup::Failure::Transient(_), Some(location)) => {
-                Failure::refused(store::advise(&failure, location))
-            }
-            _ => failure.into(),
-        })?;
-    let (first, last) = history.ends();
-    let mut rows = Rows::new(screen, args, &session.flags, flags, last.revision);
-    let mut before = unknown::find_before(&query, first);
-    // A young backup lacks a part of the default period. That matters only if nothing else is shown.
-    before.take_if(|_| args.since.is_some()).iter().try_for_each(|gap| rows.gap(gap))?;
-    let mut summary = Summary::new(args, &query.prefix);
-    history.read(|item| summary.add(item, &mut rows)).await?;
+        History { recording: recorded.as_ref().map(|it| &it.0), retained: retained.as_ref(), query: &query };
+    let trouble = recorded.as_ref().and_then(|it| it.1.as_deref());
+    progress::show("reading the history");
+    let advice = Advice::new(&place, &session.flags, args, &query.selection);
+    let mut rows = Rows::new(screen, args, advice, period::find_last_revision(&history), recorded.is_some());
+    let (mut summary, mut beginning) = (Summary::new(args, &prefix), None::<Gap>);
+    let read = history.read(|item| match item {
+        // A young backup lacks a part of the default period. That matters only if nothing else is shown.
+        Item::Gap(gap) if gap.kind == GapKind::Beginning && args.since.is_none() => {
+            beginning = Some(gap);
+            Ok(())
+        }
+        item => summary.add(item, &mut rows),
+    });
+    read.await?;
     summary.flush(&mut rows)?;
     let is_empty = !rows.has_writes();
-    let after = present.find_after(&query, last, from_timestamp(now), is_empty).await;
-    before.filter(|_| is_empty).iter().chain(&after).try_for_each(|gap| rows.gap(gap))?;
+    let end = period::find_unknown_end(&history, trouble, from_timestamp(now), is_empty);
+    beginning.filter(|_| is_empty).iter().chain(&end).try_for_each(|gap| rows.gap(gap))?;
     progress::stop();
-    rows.finish(&describe_period(&history, &query, args))
+    rows.finish(&period::describe(&history, &place, args.since.is_none()))
 }
 
-fn parse_query(args: &HistoryArgs, now: Timestamp) -> Result<Query, Failure> {
+/// The continuous backup, and why its schedule is not ready. None if the place has none.
+async fn open_recording(
+    place: &Place<'_>,
+    session: &Session,
+    args: &HistoryArgs,
+    query: &Query,
+) -> Result<Option<(Recording, Option<String>)>, Failure> {
+    let Some(backup) = Backup::find(place, &args.backup, &session.flags, true).await? else {
+        return Ok(None);
+    };
+    progress::show("reading the continuous backup");
+    let recording =
+        Recording::open(&backup.settings, query.clone()).await.map_err(|failure| backup.explain(failure))?;
+    Ok(Some((recording, backup.trouble)))
+}
+
+fn parse_query(args: &HistoryArgs, selection: Selection, now: Timestamp) -> Result<Query, Failure> {
     let parse = |flag: &str, text: &str| {
         point::parse_bound(text, now).map_err(|why| Failure::refused(format!("--{flag} {text:?} {why}")))
     };
@@ -93,79 +132,9 @@ fn parse_query(args: &HistoryArgs, now: Timestamp) -> Result<Query, Failure> {
         (Target::Time(since), _) if since > now => "is in the future",
         (Target::Time(since), Target::Time(until)) if since > until => "is after --until",
         (Target::Revision(since), Target::Revision(until)) if since > until => "is after --until",
-        _ => {
-            return Ok(Query {
-                prefix: args.prefix.clone().unwrap_or_default().into_encoded_bytes(),
-                since,
-                until,
-            });
-        }
+        _ => return Ok(Query { selection, since, until }),
     };
     Err(Failure::refused(format!("--since {:?} {why}", args.since.as_deref().unwrap_or_default())))
-}
-
-/// The settings and the location of the cluster's continuous backup, and the flags that a restore from it needs.
-async fn find_store<'a>(
-    kubernetes: &'a Kubernetes,
-    args: &HistoryArgs,
-) -> Result<(Settings, Option<SnapshotLocation>, String, Present<'a>), Failure> {
-    let (namespace, name, cluster) = kubernetes.cluster_or_name(args.folder.as_deref()).await?;
-    let mut backups = Backups::read(kubernetes, &namespace, &name).await?;
-    if cluster.is_none() && backups == Backups::default() {
-        kubernetes.cluster(args.folder.as_deref()).await?;
-    }
-    // A schedule that is named may have recorded earlier.
-    backups.schedules.retain(|it| it.spec.continuous.is_some() || args.schedule == Some(it.name_any()));
-    if backups.schedules.is_empty() {
-        return Err(Failure::refused(format!(
-            "{name} has no continuous backup, so its writes are not recorded. To start one, run kubectl etcd backup schedule {name} --continuous. Its snapshots can still restore a prefix: see kubectl etcd backup list {name}"
-        )));
-    }
-    let schedule = backups.schedule(&name, args.schedule.as_deref())?;
-    let location = &schedule.spec.destination;
-    let of = Some(format!("{namespace}/{name}"));
-    let mut settings = store::settings(kubernetes, &namespace, location, &args.options, of).await?;
-    let own_secret = location.encryption.as_ref().and_then(|keys| Some(&keys.secret_ref.as_ref()?.name));
-    match args.identity_secret.as_ref().or(own_secret) {
-        _ if !args.keys.identity.is_empty() => settings.private_keys = keys::read(&args.keys)?,
-        Some(secret) => settings.private_keys = Some(store::read_keys(kubernetes, &namespace, secret).await?),
-        None if location.encryption.is_some() => {
-            return Err(Failure::refused(
-                "the backup is encrypted. Name a Secret with its private key in --identity-secret, or the key's file in --identity",
-            ));
-        }
-        None => {}
-    }
-    let named = [("schedule", &args.schedule), ("identity-secret", &args.identity_secret)];
-    let flags =
-        named.iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", quote(value.as_ref()?))));
-    let cluster = cluster.map(|cluster| (kubernetes, cluster));
-    let present = Present { cluster, trouble: unknown::describe_trouble(schedule) };
-    Ok((settings, Some(location.clone()), flags.collect(), present))
-}
-
-/// Which part of the period the backup knows.
-fn describe_period(history: &History, query: &Query, args: &HistoryArgs) -> String {
-    let ((first, last), second) = (history.ends(), |time: Time| show_time(Time(time.0 / 1_000 * 1_000)));
-    let from = match query.since {
-        Target::Time(since) if since > last.time => {
-            format!(
-                "The backup ends at {}, before this period. For earlier writes, add --since",
-                second(last.time)
-            )
-        }
-        Target::Time(since) if since > first.time && args.since.is_none() => {
-            format!("This is the hour from {}. For earlier writes, add --since", second(since))
-        }
-        Target::Time(since) if since > first.time => format!("This is the time from {}", second(since)),
-        Target::Revision(since) if since > first.revision => {
-            format!("This is the time from revision {since}")
-        }
-        _ => format!("The backup begins at {}, after revision {}", second(first.time), first.revision),
-    };
-    let damage =
-        history.damaged_end().map(|why| format!(". Later writes may be hidden: {why}")).unwrap_or_default();
-    format!("{from}. Writes are recorded up to {}, revision {}{damage}", second(last.time), last.revision)
 }
 
 /// Chooses between single writes and groups.
@@ -203,8 +172,8 @@ impl Summary {
                 groups.add(&write).iter().try_for_each(|it| rows.group(it))
             }
             (_, Item::Gap(gap)) => self.flush(rows).and_then(|()| rows.gap(&gap)),
-            (_, Item::Begin { cluster, is_reused }) => {
-                self.flush(rows).map(|()| rows.begin(cluster, is_reused))
+            (_, Item::Begin { cluster, is_former }) => {
+                self.flush(rows).map(|()| rows.begin(&cluster, is_former))
             }
         }
     }

@@ -6,10 +6,12 @@ mod backup;
 mod compact;
 pub(crate) mod completion;
 mod defrag;
+mod diff;
 mod doctor;
 mod events;
 mod follow;
 mod forfeit_leadership;
+mod get;
 mod handover;
 mod health;
 mod history;
@@ -18,17 +20,22 @@ mod man;
 mod members;
 mod move_leader;
 mod pause;
+mod place;
+mod plan;
 mod recover;
 mod remove_member;
 mod replace_member;
 mod restart;
 mod restore;
 mod resume;
+mod rewrite;
 mod run;
 mod shell;
 pub(crate) mod snapshot;
+mod state;
 mod status;
 mod top;
+mod undo;
 mod usage;
 mod view;
 mod volumes;
@@ -97,8 +104,11 @@ async fn dispatch(
             return Box::pin(doctor::save(open().await?, &view, &path, screen)).await;
         }
         Command::History(args) => return Box::pin(history::run(session, &args, screen)).await.map(ok),
+        Command::Undo(args) => return Box::pin(undo::run(session, &args, outcome, screen)).await.map(ok),
+        Command::Get(args) => return Box::pin(get::run(session, &args, screen)).await.map(ok),
+        Command::Diff(args) => return Box::pin(diff::run(session, &args, screen)).await.map(ok),
         Command::Restore(args) => {
-            return Box::pin(restore::run(open().await?, &args, outcome, screen)).await.map(ok);
+            return Box::pin(restore::run(session, &args, outcome, screen)).await.map(ok);
         }
         Command::Wait { arg, wait } => {
             let kubernetes = open().await?;

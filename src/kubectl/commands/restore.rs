@@ -11,24 +11,42 @@ mod original;
 mod prefix;
 
 use etcd_operator_api::EtcdCluster;
-use etcd_operator_kubernetes::client::yaml;
 use k8s_openapi::jiff::Timestamp;
-use serde::Serialize;
 
 use self::choice::Choice;
+pub(super) use self::choice::ENCRYPTED;
 use super::{
     Failure, Kubernetes, Screen, Value,
     handover::{self, Work},
     json,
+    place::Place,
+    plan::{Plan, lay_out, print_manifest},
 };
-use crate::{args::restore::RestoreArgs, backups::Backups, connect::qualified_name};
+use crate::{
+    args::restore::RestoreArgs,
+    backups::Backups,
+    connect::{Session, qualified_name},
+};
 
 pub(super) async fn run(
-    kubernetes: &Kubernetes,
+    session: &Session,
     args: &RestoreArgs,
     outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
+    if !args.in_place
+        && args.into.is_none()
+        && !args.arg.cluster.as_ref().is_some_and(|text| text.contains("://"))
+    {
+        let place = Place::find(session, args.arg.cluster.as_deref(), &args.etcd, None).await?;
+        return prefix::run(&place, args, outcome, screen).await;
+    }
+    if args.etcd.is_given() {
+        return Err(Failure::refused(
+            "--in-place and --into need an EtcdCluster, and take none of etcdctl's flags",
+        ));
+    }
+    let kubernetes = session.open().await?;
     if let Some(url) = args.arg.cluster.as_deref().filter(|text| text.contains("://")) {
         let Some(new) = &args.into else {
             return Err(Failure::refused(
@@ -51,8 +69,8 @@ pub(super) async fn run(
     }
     let of = format!("{namespace}/{name}");
     let choice = choice::choose(&backups, &of, args, Timestamp::now())?;
-    match (new, cluster, &args.prefix) {
-        (Some(new), cluster, _) => {
+    match (new, cluster) {
+        (Some(new), cluster) => {
             let mut original =
                 original::find(cluster.as_ref(), &backups.stored(), choice.snapshot.as_deref());
             // If only Pods reach the store, the restore itself refuses a spec that protects less.
@@ -68,17 +86,17 @@ pub(super) async fn run(
             };
             into::run(&kubernetes.moved_to(new.0), backup, new, args, outcome, screen).await
         }
-        (None, Some(cluster), Some(prefix)) => {
-            let restore = prefix::Restore { kubernetes, cluster: &cluster, prefix, args };
-            restore.run(&backups, choice, outcome, screen).await
-        }
-        (None, Some(cluster), None) => {
+        (None, Some(cluster)) => {
             restore_in_place(kubernetes, &cluster, &backups, choice, args, outcome, screen).await
         }
-        (None, None, _) => Err(Failure::refused(format!(
-            "EtcdCluster {of} is deleted. If it has retained volumes, apply its manifest again. Otherwise create it from its backup with --into {name}"
-        ))),
+        (None, None) => Err(refuse_deleted(&of, &name)),
     }
+}
+
+fn refuse_deleted(of: &str, name: &str) -> Failure {
+    Failure::refused(format!(
+        "EtcdCluster {of} is deleted. If it has retained volumes, apply its manifest again. Otherwise create it from its backup with --into {name}"
+    ))
 }
 
 async fn restore_in_place(
@@ -101,36 +119,11 @@ async fn restore_in_place(
     }
     let plan = lay_out(&format!("Restore {} in place", qualified_name(cluster)), &lines, screen);
     if args.dry_run {
-        return print_manifest(&plan, &wanted, args, outcome, screen);
+        return print_manifest(&plan, &wanted, args.wait.output, outcome, screen);
     }
     handover::check(kubernetes, cluster, Work::Data, screen).await?;
     ask(kubernetes, &plan, args, screen)?;
     in_place::run(kubernetes, cluster, &wanted, args.wait.limit.timeout, outcome, screen).await
-}
-
-/// The lines of a plan, each with its label.
-type Plan = Vec<(&'static str, String)>;
-
-fn lay_out(title: &str, plan: &Plan, screen: &Screen<'_>) -> String {
-    let lines =
-        plan.iter().map(|(label, text)| format!("  {label:7}{}\n", screen.style(false).wrap(text, 9)));
-    format!("{title}\n{}", String::from_iter(lines))
-}
-
-/// The end of a dry run.
-fn print_manifest(
-    plan: &str,
-    object: &impl Serialize,
-    args: &RestoreArgs,
-    outcome: &mut Value,
-    screen: &mut Screen<'_>,
-) -> Result<(), Failure> {
-    if args.wait.output.is_data() {
-        *outcome = json!(object);
-        return screen.write(plan);
-    }
-    let manifest = yaml::to_string(object).map_err(Failure::refused)?;
-    screen.write(&(String::from_iter(plan.lines().map(|line| format!("# {line}\n"))) + &manifest))
 }
 
 /// Shows the plan, and fails unless the user confirms it.

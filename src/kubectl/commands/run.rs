@@ -60,7 +60,9 @@ pub(super) async fn start(selection: &Selection, program: &[OsString]) -> Result
     }
     command.envs(variables);
     command.envs(timeouts(arguments));
-    command.envs(selection.connection.variables.iter().cloned());
+    if let Some((user, password)) = &selection.connection.login {
+        command.envs([("ETCDCTL_USER", user), ("ETCDCTL_PASSWORD", password)]);
+    }
     progress::stop();
     let status = interrupt::run_child(&mut command).await.map_err(|e| no_program(name, &e))?;
     let code = status.code();

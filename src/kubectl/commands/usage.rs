@@ -3,10 +3,14 @@
 
 use std::fs::File;
 
-use etcd_operator_backup::{PrefixUsage, usage};
+use etcd_operator_backup::{Database, PrefixUsage, usage};
 use serde_json::json;
 
-use super::{EXIT_OK, Failure, Frame, Screen, Style, Text, progress, render, snapshot};
+use super::{
+    EXIT_OK, Failure, Frame, Screen, Style, Text,
+    place::{self, Place},
+    progress, render, snapshot,
+};
 use crate::{
     args::{Format, UsageArgs},
     connect::Session,
@@ -19,8 +23,23 @@ const ROWS: usize = 20;
 
 pub(super) async fn run(session: &Session, args: &UsageArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let folder = Scratch::new()?;
-    let path = folder.path().join("snapshot.db");
-    snapshot::save(session, &args.arg, &path).await?;
+    let argument = args.arg.cluster.as_deref();
+    let path = match Place::find_etcd(&session.flags, argument, &args.etcd)?
+        .or_else(|| Place::find_file(argument))
+    {
+        Some(Place::File(file)) => {
+            place::open_file(&file, &args.keys, folder.path()).await?.path().to_owned()
+        }
+        Some(other) => {
+            let etcd = other.connect().await?.etcd;
+            progress::show("reading a snapshot");
+            Database::download(&etcd, folder.path(), progress::advance).await?.path().to_owned()
+        }
+        None => {
+            let path = folder.path().join("snapshot.db");
+            snapshot::save(session, &args.arg, &path).await.map(|_| path)?
+        }
+    };
     let file = File::open(&path).map_err(Failure::file(&path))?;
     // The file has all data, and must not outlive a process that is killed.
     drop(folder);

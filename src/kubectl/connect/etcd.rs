@@ -16,7 +16,9 @@ use etcd_operator_core::{
     observed::{Endpoint, Expected},
     time::Time,
 };
-use etcd_operator_etcd::{Channels, Deadlines, Dialer, Etcd, EtcdReads as _, Stream, TlsConfig, Tunnel};
+use etcd_operator_etcd::{
+    Channels, Deadlines, Dialer, Etcd, EtcdReads as _, Keys, Route, Stream, TlsConfig, Tunnel,
+};
 use etcd_operator_kubernetes::client::error::chain;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
@@ -39,8 +41,8 @@ pub struct EtcdConnection {
     pub(crate) tunnel: Tunnel,
     /// None for plain HTTP.
     pub(crate) tls: Option<TlsConfig>,
-    /// The environment variables that etcdctl needs to log in.
-    pub(crate) variables: Vec<(&'static str, String)>,
+    /// Name and password.
+    pub(crate) login: Option<(String, String)>,
     /// Why the password that the cluster names could not be read.
     pub(crate) credentials_error: Option<Failure>,
 }
@@ -81,10 +83,7 @@ impl EtcdConnection {
             Err(failure) if kubernetes.flags.credentials_secret.is_none() => (None, Some(failure)),
             Err(failure) => return Err(failure),
         };
-        let variables = user.iter().flat_map(|user| {
-            [("ETCDCTL_USER", user.name.clone()), ("ETCDCTL_PASSWORD", user.password.clone())]
-        });
-        let variables = variables.collect();
+        let login = user.as_ref().map(|user| (user.name.clone(), user.password.clone()));
         let etcd = match user {
             Some(user) => {
                 let login = Login::new(user, etcd(), targets.values().cloned().collect());
@@ -92,7 +91,14 @@ impl EtcdConnection {
             }
             None => etcd(),
         };
-        Ok(Self { etcd, targets, tunnel, tls, variables, credentials_error })
+        Ok(Self { etcd, targets, tunnel, tls, login, credentials_error })
+    }
+
+    /// Connects to a voter, to read and write keys.
+    pub(crate) async fn open_keys(&self) -> Result<Keys, EtcdFailure> {
+        let routes =
+            self.targets.values().map(|target| Route::through(&self.tunnel, target, self.tls.as_ref()));
+        Keys::connect(&routes.collect::<Result<Vec<_>, _>>()?, self.login.as_ref()).await
     }
 
     /// The endpoint with its cluster ID and member ID. A write verifies both on its own connection.

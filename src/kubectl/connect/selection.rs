@@ -53,7 +53,11 @@ impl Selection {
 
     /// The whole cluster, even with --pod.
     pub(crate) async fn of_cluster(kubernetes: &Kubernetes, name: Option<&str>) -> Result<Self, Failure> {
-        let cluster = kubernetes.cluster(name).await?;
+        Self::connect(kubernetes, kubernetes.cluster(name).await?).await
+    }
+
+    /// The same for a cluster that is read already.
+    pub(crate) async fn connect(kubernetes: &Kubernetes, cluster: EtcdCluster) -> Result<Self, Failure> {
         let (members, pods) = objects(kubernetes, &cluster).await?;
         let mut connection = EtcdConnection::open(kubernetes, Some(&cluster), &members, &pods).await?;
         progress::show(format!("waiting for the members of {}", qualified_name(&cluster)));

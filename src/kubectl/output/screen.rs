@@ -36,10 +36,15 @@ impl<'a> Screen<'a> {
 
     /// Prints a failure on stderr.
     pub fn print_error(error: &dyn std::error::Error) {
+        Self::print_note(&format!("error: {error}"));
+    }
+
+    /// Prints a paragraph on stderr.
+    pub(crate) fn print_note(text: &str) {
         let (mut stderr, width) =
             (io::stderr(), console::Term::stderr().size_checked().map(|(_, columns)| columns));
         // The pipe may be closed.
-        let _ = Screen { width, ..Screen::plain(&mut stderr) }.say(format!("error: {error}"));
+        let _ = Screen { width, ..Screen::plain(&mut stderr) }.say(text);
     }
 
     /// Sends all text to stderr, without colours, until [`Self::document`].
@@ -82,6 +87,11 @@ impl<'a> Screen<'a> {
             Err(failure) if self.outlives_reader && failure.is_closed_pipe() => Ok(()),
             written => written,
         }
+    }
+
+    /// Writes bytes as they are. They must not reach a terminal, which would obey their control sequences.
+    pub(crate) fn write_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        Ok(progress::suspend(|| self.out.write_all(bytes).and_then(|()| self.out.flush()))?)
     }
 
     pub(crate) fn println(&mut self, line: impl Into<Text>) -> Result<(), Failure> {

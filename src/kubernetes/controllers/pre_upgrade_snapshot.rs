@@ -37,8 +37,10 @@ impl Reconciler for PreUpgradeSnapshotReconciler {
         if paused || self.0.stores.get::<EtcdSnapshot>(&namespace, &name).is_some() {
             return Ok(Requeue::OnChange);
         }
-        let snapshot = resources::upgrade_snapshot(cluster, &name, before)
+        let mut snapshot = resources::upgrade_snapshot(cluster, &name, before)
             .map_err(|error| ApiFailure::Other(error.to_string()))?;
+        // The volumes outlive the EtcdCluster, and so must the only way back to the data that they had.
+        snapshot.metadata.owner_references.take_if(|_| held_back == Reason::RestoreHeldBack);
         match self.0.writer.create(Failpoint::CreateSnapshot, &snapshot).await {
             Ok(Created::New(_)) => {
                 tracing::info!(

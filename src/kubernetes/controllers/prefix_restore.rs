@@ -1,13 +1,17 @@
 //! The EtcdPrefixRestore controller. It reconciles like the EtcdSnapshot controller, with another Pod and other messages.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use etcd_operator_api::{EtcdCluster, EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation};
+use etcd_operator_api::{
+    EtcdCluster, EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation, SnapshotPhase,
+};
 use etcd_operator_core::{
     kinds::{prefix_restore, snapshot::Cause},
     reason::Reason,
     time::Time,
 };
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 
 use crate::{
     client::error::ApiFailure,
@@ -33,15 +37,22 @@ impl Reconciler for PrefixRestoreReconciler {
     }
 }
 
+fn phase(restore: &EtcdPrefixRestore) -> Option<SnapshotPhase> {
+    restore.status.as_ref()?.phase
+}
+
 impl AgentTask for EtcdPrefixRestore {
     const BUILD_POD: BuildPod<Self> = resources::prefix_restore_pod;
     const WRITES_KEYS: bool = true;
 
     fn explain(&self, cause: &Cause) -> (Reason, String) {
-        if self.spec.dry_run {
-            prefix_restore::explain_dry_run(cause)
-        } else {
-            prefix_restore::explain(cause)
+        match cause {
+            _ if self.spec.dry_run => prefix_restore::explain_dry_run(cause),
+            Cause::NoCluster if phase(self) == Some(SnapshotPhase::Started) => (
+                Reason::ClusterNotFound,
+                prefix_restore::unfinished("the EtcdCluster was deleted during the restore"),
+            ),
+            _ => prefix_restore::explain(cause),
         }
     }
 
@@ -53,15 +64,23 @@ impl AgentTask for EtcdPrefixRestore {
         resources::prefix_restore_expires(self, cluster, Duration::ZERO)
     }
 
-    fn location(&self) -> &SnapshotLocation {
-        &self.spec.source
+    fn location(&self) -> Option<&SnapshotLocation> {
+        self.spec.source.as_deref()
+    }
+
+    fn complete_pod(&self, pod: &mut Pod, context: &ControllerContext) {
+        let (namespace, cluster) = (self.namespace().unwrap_or_default(), &self.spec.cluster_ref.name);
+        let is_rival = |other: &Arc<Self>| {
+            let has_ended = matches!(phase(other), Some(SnapshotPhase::Complete | SnapshotPhase::Failed));
+            other.uid() != self.uid() && !other.spec.dry_run && !has_ended
+        };
+        let has_rival = context.stores.of_cluster::<Self>(&namespace, cluster).iter().any(is_rival);
+        resources::fit_prefix_restore_pod(pod, &context.stores.of_cluster(&namespace, cluster), has_rival);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use etcd_operator_api::{EtcdMember, EtcdSnapshot};
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
@@ -126,6 +145,29 @@ mod tests {
             let pod = json!(resources::prefix_restore_pod(&restore, &cluster, &[], "i").unwrap());
             assert_eq!(resources::task_of(&pod)["RestorePrefix"]["keeps_history"], is_kept, "{retention}");
         }
+    }
+
+    #[test]
+    fn a_restore_whose_cluster_is_deleted_says_that_it_may_be_half_done() {
+        let mut restore: EtcdPrefixRestore =
+            object(json!({"clusterRef": {"name": "db"}, "undo": {"revisions": "7"}}));
+        assert!(!restore.explain(&Cause::NoCluster).1.contains("only a part"));
+        restore.status.get_or_insert_default().phase = Some(SnapshotPhase::Started);
+        assert!(restore.explain(&Cause::NoCluster).1.contains("only a part"));
+    }
+
+    #[test]
+    fn the_pod_requests_disk_space_for_a_large_snapshot_and_learns_of_another_restore() {
+        let restore = object(json!({"clusterRef": {"name": "db"}, "undo": {"revisions": "7"}}));
+        let mut snapshot: EtcdSnapshot = object(json!({"clusterRef": {"name": "db"}, "destination": {}}));
+        snapshot.status.get_or_insert_default().artifact.get_or_insert_default().unpacked_bytes =
+            Some(1 << 30);
+        let mut pod =
+            resources::prefix_restore_pod(&restore, &object(json!({"version": "3.6.16"})), &[], "i").unwrap();
+        resources::fit_prefix_restore_pod(&mut pod, &[Arc::new(snapshot)], true);
+        let pod = json!(pod);
+        assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["ephemeral-storage"], "3072Mi");
+        assert_eq!(resources::task_of(&pod)["RestorePrefix"]["keeps_record"], true);
     }
 
     #[test]

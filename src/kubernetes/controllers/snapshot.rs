@@ -74,8 +74,11 @@ pub(crate) trait AgentTask: Stored {
         None
     }
 
-    /// Where the file is or will be.
-    fn location(&self) -> &SnapshotLocation;
+    /// Where the file is or will be. None if there is none.
+    fn location(&self) -> Option<&SnapshotLocation>;
+
+    /// Adds to its Pod what depends on other objects.
+    fn complete_pod(&self, _: &mut Pod, _: &ControllerContext) {}
 }
 
 /// Builds the agent's Pod from the task, its cluster, the cluster's members and the operator's image.
@@ -96,8 +99,8 @@ impl AgentTask for EtcdSnapshot {
         cluster.protected_spec().record().filter(|_| self.spec.prefix.is_none())
     }
 
-    fn location(&self) -> &SnapshotLocation {
-        &self.spec.destination
+    fn location(&self) -> Option<&SnapshotLocation> {
+        Some(&self.spec.destination)
     }
 }
 
@@ -155,7 +158,7 @@ impl ControllerContext {
             expires: cluster.as_deref().and_then(|cluster| snapshot.expires(cluster)),
             from_backup: snapshot.labels().contains_key(labels::VELERO_RESTORE),
             // The cache holds only the PVCs of members.
-            into_member: snapshot.location().pvc.as_ref().is_some_and(|pvc| {
+            into_member: snapshot.location().and_then(|location| location.pvc.as_ref()).is_some_and(|pvc| {
                 self.stores.get::<PersistentVolumeClaim>(&namespace, &pvc.claim_name).is_some()
             }),
         }
@@ -186,7 +189,9 @@ impl ControllerContext {
 
     /// Asks the API server, because the cache lacks the PVCs of other shards.
     async fn is_on_volume_of_member(&self, snapshot: &impl AgentTask) -> Result<bool, ApiFailure> {
-        let Some(pvc) = &snapshot.location().pvc else { return Ok(false) };
+        let Some(pvc) = snapshot.location().and_then(|location| location.pvc.as_ref()) else {
+            return Ok(false);
+        };
         let namespace = snapshot.namespace().unwrap_or_default();
         let live = self.reader.get::<PersistentVolumeClaim>(&namespace, &pvc.claim_name).await?;
         let manager = live.as_ref().and_then(|live| live.labels().get(labels::MANAGED_BY));
@@ -217,7 +222,8 @@ impl ControllerContext {
         let (Some(cluster), Some(image)) = (cluster, &self.image) else { return Ok(Requeue::Now) };
         let members = self.stores.owned_by::<EtcdMember>(&*cluster);
         let pod = (K::BUILD_POD)(snapshot, &cluster, &members, image);
-        let pod = pod.map_err(|error| ApiFailure::Other(error.to_string()))?;
+        let mut pod = pod.map_err(|error| ApiFailure::Other(error.to_string()))?;
+        snapshot.complete_pod(&mut pod, self);
         let name = pod.name_any();
         match self.create_helper(pod, &cluster).await? {
             Created::New(_) => Ok(Requeue::Now),

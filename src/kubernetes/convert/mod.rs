@@ -22,7 +22,7 @@ pub(crate) mod restore_in_place;
 pub(crate) mod root_password;
 pub(crate) mod secret_names;
 pub(crate) mod self_signed;
-pub(crate) mod snapshot;
+pub mod snapshot;
 pub mod status;
 pub(crate) mod target;
 pub mod time;

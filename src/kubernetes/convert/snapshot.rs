@@ -5,7 +5,7 @@ use etcd_operator_api::{
     readiness::Readiness,
 };
 use etcd_operator_core::{kinds::snapshot::Phase, reason::Reason, view::SnapshotState};
-use etcd_operator_task::{Artifact, Changes, Outcome};
+use etcd_operator_task::{Artifact, Changes, Named, Outcome};
 use k8s_openapi::{api::core::v1::ContainerStateTerminated, apimachinery::pkg::apis::meta::v1::Time};
 
 use crate::convert::{helper_pod::read_outcome, set_ready};
@@ -76,6 +76,7 @@ fn convert_artifact(artifact: Artifact) -> SnapshotArtifact {
         auth_revision,
         corrupt_alarm,
         changes,
+        named,
     } = artifact;
     SnapshotArtifact {
         uri,
@@ -88,12 +89,14 @@ fn convert_artifact(artifact: Artifact) -> SnapshotArtifact {
         cluster_id,
         auth_revision: auth_revision.map(u64::cast_signed),
         corrupt_alarm,
-        changes: changes.map(convert_changes),
+        changes: changes.map(|changes| convert_changes(changes, *named.unwrap_or_default())),
         ..SnapshotArtifact::default()
     }
 }
 
-fn convert_changes(changes: Changes) -> KeyChanges {
+/// What a restore or an undo has done, as a status has it.
+pub fn convert_changes(changes: Changes, named: Named) -> KeyChanges {
+    let Named { keys, left_alone, revisions, patterns } = named;
     let Changes {
         returned,
         changed,
@@ -113,5 +116,9 @@ fn convert_changes(changes: Changes) -> KeyChanges {
         lease_ended: lease_ended.cast_signed(),
         terminating: terminating.cast_signed(),
         revision_before,
+        keys,
+        left_alone,
+        revisions,
+        patterns,
     }
 }

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_api::{
     ClientTlsMode, EtcdCluster, EtcdMember, EtcdOptions, EtcdPrefixRestore, EtcdSnapshot, ExistingKeys,
-    ObservedClusterSpec, RestoreSpec, bytes, labels, names,
+    ObservedClusterSpec, RestoreSpec, UndoSpec, bytes, labels, names,
 };
 use etcd_operator_core::{time::Time, topics::recovery::expiry};
 use etcd_operator_task::{
@@ -25,6 +25,7 @@ use etcd_operator_task::{
 use k8s_openapi::api::core::v1::{
     ConfigMapKeySelector, Container, EnvVar, EnvVarSource, Pod, PodSpec, Volume,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 
 use self::{inputs::ContainerInputs, sizing::Precedence};
@@ -39,6 +40,8 @@ const SNAPSHOTS: &str = "/snapshot/data";
 const SOURCE: &str = "/restore/src";
 /// Where the restore of a prefix unpacks a snapshot.
 const SCRATCH: &str = "/scratch";
+/// Up to this many bytes, the restore of a prefix requests no disk space.
+const SMALL_SNAPSHOT: u64 = 256 << 20;
 /// Where the agent copies itself, so that it can run in etcd's image.
 const TOOLS: &str = "/tools";
 
@@ -69,7 +72,7 @@ fn describe_origin(cluster: &EtcdCluster) -> Origin {
 }
 
 /// The size limits that every member accepts, also during a rollout.
-fn find_limits(cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) -> Limits {
+pub fn find_limits(cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) -> Limits {
     let specs = members.iter().map(|member| (member.spec.options.as_ref(), &member.spec.storage));
     let (mut database, mut request, mut operations) = (u64::MAX, i64::MAX, i32::MAX);
     for (options, storage) in specs.chain([(cluster.spec.options.as_ref(), &cluster.spec.storage)]) {
@@ -153,13 +156,20 @@ pub fn prefix_restore_pod(
         limits: find_limits(cluster, members),
         keeps_history: cluster.spec.options.as_ref().is_some_and(|options| options.never_compacts()),
         data_replaced: in_place.map_or(0, |at| at.0.as_second()).max(recorder::recovery(cluster)),
-        source: inputs.source(&restore.spec.source, tls),
+        // See `fit_prefix_restore_pod`.
+        keeps_record: false,
+        source: restore.spec.source.as_ref().map(|source| inputs.source(source, tls)),
+        revision: restore.spec.revision,
+        undo: (restore.spec.undo.clone())
+            .map(|UndoSpec { revisions, deletes }| task::Undo { revisions, only_deletes: deletes }),
         scratch: SCRATCH.into(),
         name: owner.name.to_owned(),
         uid: owner.uid.to_owned(),
         created: restore.creation_timestamp().map_or(0, |time| time.0.as_second()),
         expires: expires.map(|at| (at.0 / 1_000).cast_signed()),
         prefix: restore.spec.prefix.clone(),
+        patterns: restore.spec.patterns.clone(),
+        allows_old_encryption_key: restore.spec.allow_old_encryption_key,
         existing_keys: match restore.spec.existing_keys {
             None | Some(ExistingKeys::Refuse) => task::ExistingKeys::Refuse,
             Some(ExistingKeys::Keep) => task::ExistingKeys::Keep,
@@ -173,6 +183,26 @@ pub fn prefix_restore_pod(
     // A restored Pod has no owner, and would run unseen.
     pod.labels_mut().insert(labels::VELERO_EXCLUDE.to_owned(), "true".to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
+}
+
+/// Completes the Pod of a prefix restore with what other objects tell: the cluster's `snapshots`, and whether another restore has not ended.
+pub(crate) fn fit_prefix_restore_pod(pod: &mut Pod, snapshots: &[Arc<EtcdSnapshot>], has_rival: bool) {
+    edit_task(pod, |task| {
+        if let Task::RestorePrefix(restore) = task {
+            restore.keeps_record = has_rival;
+        }
+    });
+    // Without a request, GKE Autopilot evicts the Pod at 1 GiB.
+    let largest = snapshots.iter().filter_map(|snapshot| sample::unpacked_size(snapshot)).max();
+    let mut resources = sizing::current(pod);
+    let is_chosen =
+        resources.requests.as_ref().is_some_and(|requests| requests.contains_key(sizing::SCRATCH));
+    if let Some(size) = largest.filter(|size| *size > SMALL_SNAPSHOT && !is_chosen) {
+        // The snapshot, the database that is rebuilt from it, and the keys.
+        let room = Quantity(format!("{}Mi", 3 * size.div_ceil(1 << 20)));
+        resources.requests.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), room);
+        sizing::resize(pod, &resources);
+    }
 }
 
 /// The least that the member's client port asks for.
@@ -198,7 +228,8 @@ pub(crate) fn prefix_restore_expires(
     let created = restore.creation_timestamp()?.0.as_millisecond().unsigned_abs();
     let patience =
         expiry::patience(u64::try_from(cluster.spec.progress_deadline_seconds).unwrap_or_default());
-    let acts_on_live_keys = restore.spec.existing_keys.is_some_and(|word| word != ExistingKeys::Refuse);
+    let acts_on_live_keys = restore.spec.undo.is_some()
+        || restore.spec.existing_keys.is_some_and(|word| word != ExistingKeys::Refuse);
     (acts_on_live_keys && !restore.spec.dry_run).then(|| Time(created) + patience.max(at_least))
 }
 

@@ -44,16 +44,16 @@ pub(crate) use address::{
     DATA_DIR_FLAG, connects_with_tls, data_dir, data_dir_subpath, data_uid, withholds_password,
 };
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
-pub(crate) use agent::prefix_restore_expires;
 pub(crate) use agent::recovery::set_cluster_id;
 #[cfg(test)]
 pub(crate) use agent::tests::task_of;
 pub use agent::{
-    AGENT, edit_task, prefix_restore_pod,
+    AGENT, edit_task, find_limits, prefix_restore_pod,
     retention::{deletion_pod, finding_pod, location_key},
     sample::verification_pod,
     snapshot_pod,
 };
+pub(crate) use agent::{fit_prefix_restore_pod, prefix_restore_expires};
 pub(crate) use agent::{
     inherited::would_repel_members,
     is_restore,

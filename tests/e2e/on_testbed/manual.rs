@@ -54,7 +54,7 @@ async fn follow(scene: &Scene, script: &str, values: &[(&str, &str)]) {
     // A person would confirm, and end a watch.
     let unattended = |line: &str| match line.split(" #").next().unwrap() {
         line if line.contains("--watch") => format!("timeout 3 {line} || [ $? = 124 ]"),
-        line if line.contains("etcd restore ") || line.contains("etcd recover ") => format!("{line} --yes"),
+        line if ["etcd restore ", "etcd recover ", "etcd undo "].iter().any(|asks| line.contains(asks)) => format!("{line} --yes"),
         line => line.to_owned(),
     };
     let script = Vec::from_iter(script.lines().map(unattended)).join("\n");
@@ -181,11 +181,12 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
         let (names, before) = (members(&scene, "db").await, moment().await.to_string());
         let old = scene.get("db").await.status_or_default().cluster_id.clone();
         let revision =
-            etcd::ask(&scene, "db", &["get", "none"]).await.unwrap()["header"]["revision"].to_string();
+            etcd::ask(&scene, "db", &["get", "none"]).await.unwrap()["header"]["revision"].as_i64().unwrap();
         match heading {
             "Undo a wrong delete" | "Restore in place" => {
                 drop(etcd::ask(&scene, "db", &["del", "/blue/kept"]).await.unwrap())
             }
+            "See before you act" => {}
             "Follow or cancel it" => {
                 let source = json!({"pvc": {"claimName": "missing", "subPath": "db.db"}});
                 let request =
@@ -203,7 +204,9 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
         let values = [
             ("-11m", &*before),
             ("db-x7k2p", &names[1]),
-            ("/blue/orders/ --at 8124", &format!("/blue/ --at {revision}")),
+            ("8125", &(revision + 1).to_string()),
+            ("8124", &revision.to_string()),
+            ("/blue/orders/17", "/blue/kept"),
             ("history db", "history db --identity-secret age"),
             IDENTITY,
         ];

@@ -250,7 +250,18 @@ mod slow {
                 && !saved.contains("AGE-SECRET-KEY")
         );
 
+        let restored = scene.get("db").await.status_or_default().cluster_id;
+        let has_it = |snapshot: &etcd_operator_api::EtcdSnapshot| {
+            snapshot
+                .status
+                .as_ref()
+                .and_then(|status| status.artifact.as_ref())
+                .is_some_and(|it| it.cluster_id == restored)
+        };
+        scene.wait_all("a snapshot has the restored data", |all| all.iter().any(has_it)).await;
         scene.api::<EtcdCluster>().delete("db", &DeleteParams::default()).await.unwrap();
+        let copies = "kubectl get etcdsnapshots -o jsonpath='{.items[*].metadata.ownerReferences}'";
+        assert_eq!(sh(&scene, &format!("{copies} -n {}", scene.namespace.name())).await.trim(), "");
         assert!(fails(&scene, "restore db --in-place --identity-secret age").await.contains("--into db"));
         run(&scene, &format!("restore db --into copy --snapshot {manual} --identity-secret age --yes")).await;
         assert_eq!(keys(&scene, "copy").await, 1);

@@ -4,10 +4,9 @@
 use etcd_operator_test_support::ROOT;
 use etcd_operator_testbed::eventually;
 
-use crate::continuous::run;
 use crate::manual::run_script;
 use crate::support::converged::converged;
-use crate::support::{LIMIT, Scene, VERSION, etcd, snapshots, tls};
+use crate::support::{LIMIT, Scene, VERSION, etcd, tls};
 
 /// A command of the README, and the output that the README shows for it.
 struct Step<'a> {
@@ -15,8 +14,8 @@ struct Step<'a> {
     shown: &'a str,
 }
 
-/// The manifest and the steps above the first section. `make demo` is left out: it applies that manifest, starts a
-/// backup and writes three keys, as the test does.
+/// The manifest and the steps above the first section. `make demo` is left out: it applies that manifest and writes three keys,
+/// as the test does.
 fn parse_first_screen(readme: &str) -> (&str, Vec<Step<'_>>) {
     let (screen, _) = readme.split_once("\n## ").unwrap();
     let (mut manifest, mut steps) = (None, Vec::new());
@@ -48,7 +47,7 @@ async fn follow(scene: &Scene, step: &Step<'_>, texts: &[&str]) -> String {
     let printed = eventually(step.command, LIMIT, async || {
         let output = run_script(scene, &script).await.replace(scene.namespace.name(), "default");
         assert!(
-            has_all(&output) || !step.command.contains("--prefix"),
+            has_all(&output) || !step.command.contains("--prefix") && !step.command.contains("--yes"),
             "a change must work at once: {output}"
         );
         if has_all(&output) { Ok(output) } else { Err(output) }
@@ -61,14 +60,10 @@ async fn its_commands_undo_a_delete_and_explain_a_bad_edit() {
     let path = format!("{ROOT}/README.md");
     let readme = std::fs::read_to_string(&path).unwrap();
     let (manifest, steps) = parse_first_screen(&readme);
-    let mut scene = Scene::without_operator("readme").await;
-    let store = snapshots::prepare(&scene).await;
-    scene.start(&[snapshots::IMAGE]).await;
+    let scene = Scene::new("readme").await;
     run_script(&scene, &format!("kubectl apply -f - <<'END'\n{manifest}END")).await;
     tls::from_secret(&scene, "example", "example-client-app", "").await;
     converged(&scene, "example", 3, LIMIT).await;
-    let flags = format!("--endpoint {} --secret s3 --keep-days 7 --continuous", store.endpoint());
-    run(&scene, &format!("backup schedule example --to s3://backups/example {flags}")).await;
     for key in ["/orders/1", "/orders/2", "/orders/3"] {
         etcd::ask(&scene, "example", &["put", key, "paid"]).await.unwrap();
     }
@@ -76,8 +71,8 @@ async fn its_commands_undo_a_delete_and_explain_a_bad_edit() {
     let mut recorded = readme.clone();
     for step in &steps {
         let texts: &[&str] = match step.command.split(' ').nth(2).unwrap_or_default() {
-            "history" => &["3 deleted", "restore example --prefix /orders/ --at 4 --only-missing"],
-            "restore" => &["3 keys returned", "To undo this"],
+            "history" => &["3 deleted", "undo example 5"],
+            "undo" => &["3 keys returned", "To undo this"],
             "doctor" => &["No node fits", "Insufficient cpu"],
             _ => &[step.shown],
         };

@@ -31,6 +31,13 @@ pub(in crate::commands) fn has_options(FolderArgs { of, store, store_ca }: &Fold
     of.is_some() || store.endpoint.is_some() || store.region.is_some() || store_ca.is_some()
 }
 
+/// Whether the bucket goes into the path. A store of one's own seldom has a host name for each bucket, and these clouds require one.
+pub(super) fn needs_path_style(endpoint: &str) -> bool {
+    ![".amazonaws.com", ".aliyuncs.com", ".myqcloud.com", ".myhuaweicloud.com"]
+        .iter()
+        .any(|cloud| endpoint.contains(cloud))
+}
+
 /// The first segment of a path, and the rest if there is any.
 fn split(path: &str) -> (String, Option<String>) {
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
@@ -63,7 +70,7 @@ fn location(url: &str, store: &StoreArgs, secret: Option<&str>) -> Result<Snapsh
                 key,
                 credentials_secret_ref: reference.unwrap_or_default(),
                 region: region.clone(),
-                force_path_style: endpoint.as_ref().is_some_and(|own| !own.contains(".amazonaws.com")),
+                force_path_style: endpoint.as_deref().is_some_and(needs_path_style),
                 ..Default::default()
             });
         }
@@ -211,6 +218,16 @@ mod tests {
         ] {
             assert_eq!(chosen(flags, set), wanted);
         }
+    }
+
+    #[test]
+    fn only_a_store_without_a_host_for_each_bucket_gets_path_style() {
+        let all = [
+            "http://minio:9000",
+            "https://oss-cn-hangzhou.aliyuncs.com",
+            "https://cos.ap-beijing.myqcloud.com",
+        ];
+        assert_eq!(all.map(needs_path_style), [true, false, false]);
     }
 
     #[test]

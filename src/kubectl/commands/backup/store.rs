@@ -24,7 +24,7 @@ pub(in crate::commands) async fn settings(
     }
     let mut location = location.clone();
     if let Some(s3) = &mut location.s3 {
-        s3.force_path_style |= store.endpoint.as_ref().is_some_and(|own| !own.contains(".amazonaws.com"));
+        s3.force_path_style |= store.endpoint.as_deref().is_some_and(super::folder::needs_path_style);
         s3.endpoint = store.endpoint.clone().unwrap_or(s3.endpoint.clone());
         s3.region = store.region.clone().or(s3.region.take());
     }

@@ -1,20 +1,24 @@
 //! Prints a history as it is read, because it may not fit into memory: as a table, or as a list in JSON or YAML.
 
-use std::{borrow::Cow, fmt::Write as _, sync::Arc};
+use std::{fmt::Write as _, sync::Arc};
 
 use etcd_operator_backup::{
-    history::{Gap, Write, groups::Group},
-    show_time,
+    Described, RevisionSet, describe,
+    history::{
+        Gap, GapKind, Stamp, Write,
+        groups::{Change, Group},
+    },
+    show_bytes, to_pattern,
 };
-use etcd_operator_core::{kinds::windows::Point, time::Time};
+use etcd_operator_core::time::Time;
 use etcd_operator_kubernetes::client::yaml;
 use k8s_openapi::ByteString;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::advice::{Advice, show_second};
 use crate::{
-    args::{Format, history::HistoryArgs, restore::LONGEST_PREFIX},
-    connect::{GlobalFlags, quote},
+    args::{Format, history::HistoryArgs},
     failure::Failure,
     output::Screen,
 };
@@ -25,43 +29,17 @@ const BUFFER: usize = 32 << 10;
 pub(super) struct Rows<'a, 'b> {
     screen: &'a mut Screen<'b>,
     args: &'a HistoryArgs,
-    global: &'a GlobalFlags,
-    /// What a restore needs to use the same backup.
-    flags: String,
-    /// As in [`etcd_operator_backup::history::Item::Begin`].
-    cluster: String,
-    is_reused: bool,
+    advice: Advice<'a>,
     /// Of the column with the revisions.
     width: usize,
+    /// Whether the table has a column for times.
+    has_times: bool,
     /// The last time that was shown. Many writes share it.
     shown: (Time, Arc<str>),
     buffer: String,
     is_empty: bool,
     /// Whether a row other than a gap is printed.
     has_writes: bool,
-    /// The number of undo commands so far.
-    undos: usize,
-}
-
-/// In whole seconds, rounded down. So a restore to the time of a write is from before that write.
-fn show(time: Time) -> String {
-    show_time(Time(time.0 / 1_000 * 1_000))
-}
-
-/// Text stays as it is. Other bytes are escaped.
-fn escape(bytes: &[u8]) -> Cow<'_, str> {
-    if bytes.iter().all(|byte| (b' '..=b'~').contains(byte)) {
-        return String::from_utf8_lossy(bytes);
-    }
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        chunk
-            .valid()
-            .chars()
-            .for_each(|c| if c.is_control() { text.extend(c.escape_default()) } else { text.push(c) });
-        text += &chunk.invalid().escape_ascii().to_string();
-    }
-    text.into()
 }
 
 /// The bytes as text, or else for the field in base64.
@@ -74,7 +52,8 @@ fn encode(bytes: &[u8]) -> (Option<&str>, Option<ByteString>) {
 #[serde(rename_all = "camelCase", tag = "type", rename = "write")]
 struct WriteRow<'a> {
     change: &'a str,
-    time: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<&'a str>,
     revision: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
@@ -90,40 +69,21 @@ struct WriteRow<'a> {
     undo: Option<String>,
 }
 
-/// The longest beginning that `--prefix` takes.
-fn text_prefix(bytes: &[u8]) -> String {
-    let text = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    text.chars().take_while(|c| !c.is_control()).take(LONGEST_PREFIX).collect()
-}
-
 impl<'a, 'b> Rows<'a, 'b> {
     pub(super) fn new(
         screen: &'a mut Screen<'b>,
         args: &'a HistoryArgs,
-        global: &'a GlobalFlags,
-        flags: String,
+        advice: Advice<'a>,
         last_revision: i64,
+        has_times: bool,
     ) -> Self {
-        let width = (2 * last_revision.to_string().len() + 1).max("REVISIONS".len());
-        let (cluster, is_reused, shown, buffer, undos) = Default::default();
-        Self {
-            screen,
-            args,
-            global,
-            flags,
-            cluster,
-            is_reused,
-            width,
-            shown,
-            buffer,
-            is_empty: true,
-            has_writes: false,
-            undos,
-        }
+        let widest = RevisionSet::from_iter([last_revision..=last_revision + 1]).to_string();
+        let (width, shown, buffer) = (widest.len().max("REVISIONS".len()), Default::default(), String::new());
+        Self { screen, args, advice, width, has_times, shown, buffer, is_empty: true, has_writes: false }
     }
 
-    pub(super) fn begin(&mut self, cluster: String, is_reused: bool) {
-        (self.cluster, self.is_reused) = (cluster, is_reused);
+    pub(super) fn begin(&mut self, cluster: &str, is_former: bool) {
+        self.advice.begin(cluster, is_former);
     }
 
     pub(super) fn has_writes(&self) -> bool {
@@ -139,15 +99,19 @@ impl<'a, 'b> Rows<'a, 'b> {
             return Ok(());
         }
         self.has_writes = true;
-        let undo = if write.value.is_none() { self.undo(&Group::of(write)) } else { None };
+        let undo = self
+            .advice
+            .undo(&write.undo(), write.began, || write.value.is_none().then(|| vec![to_pattern(&write.key)]));
         let value = write.value.as_ref().filter(|_| self.args.values);
+        let described = value.map(|value| describe(value, self.args.show_secrets));
         if self.args.output.is_data() {
-            let (change, time) =
-                (if write.value.is_some() { "put" } else { "delete" }, &self.show(write.time));
+            let (change, time) = (if write.value.is_some() { "put" } else { "delete" }, self.show(write.at));
+            let value = value.filter(|_| !described.is_some_and(|it| it.hides_data));
             let ((key, key_base64), (value, value_base64)) =
                 (encode(&write.key), value.map(|it| encode(it)).unwrap_or_default());
             let (revision, lease) =
-                (write.revision, (write.lease != 0).then(|| format!("{:x}", write.lease)));
+                (write.at.revision, (write.lease != 0).then(|| format!("{:x}", write.lease)));
+            let time = time.as_deref();
             return self.add_data(&WriteRow {
                 change,
                 time,
@@ -165,22 +129,23 @@ impl<'a, 'b> Rows<'a, 'b> {
             Some(_) if write.is_terminating => "terminating",
             Some(_) => "put",
         };
-        let below = undo
-            .map(|undo| format!("undo: {undo}"))
-            .or(value.map(|value| format!("value: {}", escape(value))));
-        self.add_line(write.time, &write.revision.to_string(), change, &escape(&write.key), below)
+        let below = described.map(show_value).into_iter().chain(undo.map(|undo| format!("undo: {undo}")));
+        self.add_line(write.at, write.at, change, &show_bytes(&write.key), below)
     }
 
     pub(super) fn group(&mut self, group: &Group) -> Result<(), Failure> {
-        let Group { deleted, count, from, to, .. } = *group;
-        if self.args.deletes && !deleted {
+        let Group { change, count, from, to, began, .. } = *group;
+        let is_deletion = change != Change::Put;
+        if self.args.deletes && !is_deletion {
             return Ok(());
         }
         self.has_writes = true;
-        let undo = self.undo(group);
+        let undo = group
+            .undo()
+            .and_then(|undo| self.advice.undo(&undo, began, || is_deletion.then(|| group.to_patterns())));
         if self.args.output.is_data() {
             let mut row = span("group", from, to);
-            (row["change"], row["count"]) = (json!(if deleted { "delete" } else { "put" }), json!(count));
+            (row["change"], row["count"]) = (json!(if is_deletion { "delete" } else { "put" }), json!(count));
             match encode(&group.prefix) {
                 (Some(text), _) => row["prefix"] = json!(text),
                 (None, bytes) => row["prefixBase64"] = json!(bytes),
@@ -188,30 +153,33 @@ impl<'a, 'b> Rows<'a, 'b> {
             undo.into_iter().for_each(|undo| row["undo"] = json!(undo));
             return self.add_data(&row);
         }
-        let each = || {
-            let (cluster, prefix) = (self.command("history"), quote(&text_prefix(&group.prefix)));
-            let period = format!("--since {} --until {}", group.before.revision + 1, to.revision);
-            format!("each: {cluster} {period} --deletes --each{} -- {prefix}", self.flags)
+        let keys = match (change, show_bytes(&group.prefix)) {
+            (Change::Namespace { is_gone: true }, key) => format!("{key} with its objects"),
+            (Change::Namespace { is_gone: false }, key) => format!("in {key}, which is not gone"),
+            (_, key) if key.is_empty() => "(various)".to_owned(),
+            (_, key) => key.into_owned(),
         };
-        let below = undo.map(|undo| format!("undo: {undo}")).or(deleted.then(each));
-        let last = if to.revision == from.revision { String::new() } else { format!("-{}", to.revision) };
-        let change = format!("{count} {}", if deleted { "deleted" } else { "put" });
-        let keys = if group.prefix.is_empty() { "(various)".into() } else { escape(&group.prefix) };
-        self.add_line(from.time, &format!("{}{last}", from.revision), &change, &keys, below)
+        let change = format!("{count} {}", if is_deletion { "deleted" } else { "put" });
+        self.add_line(from, to, &change, &keys, undo.map(|undo| format!("undo: {undo}")))
     }
 
-    pub(super) fn gap(&mut self, Gap { from, to, why }: &Gap) -> Result<(), Failure> {
+    pub(super) fn gap(&mut self, gap: &Gap) -> Result<(), Failure> {
+        let (Gap { from, to, why, .. }, advice) = (gap, self.advice.get_behind(gap));
+        self.advice.is_former &= gap.kind != GapKind::Replaced;
         if self.args.output.is_data() {
             let mut row = span("gap", *from, *to);
             row["message"] = json!(why);
+            advice.into_iter().for_each(|advice| row["advice"] = json!(advice));
             return self.add_data(&row);
         }
+        let until = to.time.map_or_else(|| format!("revision {}", to.revision), show_second);
+        let (why, unnumbered) = (self.screen.style(false).wrap(why, 2), Stamp { revision: 0, ..*from });
         self.add_line(
-            from.time,
-            "-",
+            unnumbered,
+            unnumbered,
             "GAP",
-            &format!("until {}", show(to.time)),
-            Some(self.screen.style(false).wrap(why, 2)),
+            &format!("until {until}"),
+            [why].into_iter().chain(advice),
         )
     }
 
@@ -229,36 +197,15 @@ impl<'a, 'b> Rows<'a, 'b> {
         if self.args.output.is_data() {
             self.screen.divert();
         }
-        if self.undos > 1 {
-            self.screen.say("If the prefixes of undo commands overlap, run the last one first. Each key then gets its newest value.")?;
-        }
         self.screen.say(period)
     }
 
-    /// The beginning of a command for this cluster. A key is added afterwards, because it may have the word kubectl.
-    fn command(&self, verb: &str) -> String {
-        let (namespace, name) = self.cluster.split_once('/').unwrap_or(("default", &self.cluster));
-        self.global.qualify(&quote(namespace), &format!("kubectl etcd {verb} {}", quote(name)))
-    }
-
-    /// The command that brings the group's deleted keys back.
-    fn undo(&mut self, group: &Group) -> Option<String> {
-        let (point, prefix) = (group.undo()?, Some(text_prefix(&group.prefix)).filter(|it| !it.is_empty())?);
-        self.undos += 1;
-        let at = if self.is_reused { show(point.time) } else { point.revision.to_string() };
-        Some(format!(
-            "{} --prefix {} --at {at} --only-missing{}",
-            self.command("restore"),
-            quote(&prefix),
-            self.flags
-        ))
-    }
-
-    fn show(&mut self, time: Time) -> Arc<str> {
+    fn show(&mut self, at: Stamp) -> Option<Arc<str>> {
+        let time = at.time?;
         if self.shown.0 != time {
-            self.shown = (time, show(time).into());
+            self.shown = (time, show_second(time).into());
         }
-        self.shown.1.clone()
+        Some(self.shown.1.clone())
     }
 
     fn add_data(&mut self, row: &impl Serialize) -> Result<(), Failure> {
@@ -272,20 +219,31 @@ impl<'a, 'b> Rows<'a, 'b> {
         self.end_row()
     }
 
+    /// Revision 0 stands for none.
     fn add_line(
         &mut self,
-        time: Time,
-        revisions: &str,
+        from: Stamp,
+        to: Stamp,
         change: &str,
         keys: &str,
-        below: Option<String>,
+        below: impl IntoIterator<Item = String>,
     ) -> Result<(), Failure> {
-        let (width, time) = (self.width, self.show(time));
+        let (width, time) = (self.width, self.show(from));
+        let revisions = if to.revision == 0 {
+            "-".to_owned()
+        } else {
+            RevisionSet::from_iter([from.revision..=to.revision]).to_string()
+        };
         let head = self.is_empty.then_some(["TIME", "REVISIONS", "CHANGE", "KEYS"]);
-        for [time, revisions, change, keys] in head.into_iter().chain([[&*time, revisions, change, keys]]) {
-            let _ = writeln!(self.buffer, "{time:20}  {revisions:width$}  {change:12}  {keys}");
+        for [time, revisions, change, keys] in
+            head.into_iter().chain([[time.as_deref().unwrap_or("-"), &revisions, change, keys]])
+        {
+            if self.has_times {
+                let _ = write!(self.buffer, "{time:20}  ");
+            }
+            let _ = writeln!(self.buffer, "{revisions:width$}  {change:12}  {keys}");
         }
-        self.buffer.extend(below.map(|text| format!("  {text}\n")));
+        below.into_iter().for_each(|text| _ = writeln!(self.buffer, "  {text}"));
         self.end_row()
     }
 
@@ -295,6 +253,18 @@ impl<'a, 'b> Rows<'a, 'b> {
     }
 }
 
-fn span(kind: &str, from: Point, to: Point) -> Value {
-    json!({"type": kind, "from": show(from.time), "to": show(to.time), "fromRevision": from.revision, "toRevision": to.revision})
+fn show_value(Described { object, writer, text, .. }: Described) -> String {
+    let title = object.map(|object| {
+        format!("{object}{}\n", writer.map(|writer| format!(", written by {writer}")).unwrap_or_default())
+    });
+    let text = title.unwrap_or_default() + text.strip_suffix('\n').unwrap_or(&text);
+    format!("value: {}", text.replace('\n', "\n    "))
+}
+
+fn span(kind: &str, from: Stamp, to: Stamp) -> Value {
+    let mut row = json!({"type": kind, "fromRevision": from.revision, "toRevision": to.revision});
+    for (field, time) in [("from", from.time), ("to", to.time)] {
+        time.into_iter().for_each(|time| row[field] = json!(show_second(time)));
+    }
+    row
 }

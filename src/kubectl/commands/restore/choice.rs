@@ -28,7 +28,7 @@ use crate::{
     output::units::ago,
 };
 
-pub(super) const ENCRYPTED: &str =
+pub(in crate::commands) const ENCRYPTED: &str =
     "the backup is encrypted. Put its private key into a Secret, and name that with --identity-secret";
 
 #[derive(Debug)]

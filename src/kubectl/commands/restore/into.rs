@@ -94,7 +94,7 @@ pub(super) async fn run(
     lines.insert(0, ("to", moment));
     let plan = lay_out(&format!("Restore {title} into the new cluster {new}"), &lines, screen);
     if args.dry_run {
-        return print_manifest(&plan, &wanted, args, outcome, screen);
+        return print_manifest(&plan, &wanted, args.wait.output, outcome, screen);
     }
     let api = kubernetes.api::<EtcdCluster>(namespace);
     let create = async |dry_run| {

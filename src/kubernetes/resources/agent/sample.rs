@@ -105,7 +105,7 @@ pub fn verification_pod(
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
 
-fn unpacked_size(snapshot: &EtcdSnapshot) -> Option<u64> {
+pub(super) fn unpacked_size(snapshot: &EtcdSnapshot) -> Option<u64> {
     let artifact = snapshot.status.as_ref()?.artifact.as_ref()?;
     u64::try_from(artifact.unpacked_bytes.or(artifact.size_bytes)?).ok()
 }

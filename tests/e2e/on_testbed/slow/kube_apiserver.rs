@@ -42,6 +42,27 @@ pub(super) fn certify(folder: &Path, ca: &Ca) {
 
 /// Starts an API server on the etcd behind this Service, with `ca.pem` and `client.pem` from the folder.
 pub(super) fn start(scene: &Scene, folder: &Path, service: &str) -> (Child, Api<ConfigMap>) {
+    start_on(scene, folder, &format!("https://{service}.{}.svc:{CLIENT_PORT}", scene.namespace.name()))
+}
+
+/// Starts kube-controller-manager for the API server that was started with this folder.
+pub(super) fn start_controllers(scene: &Scene, folder: &Path) -> Child {
+    Command::new(layout::running().unwrap().binaries.join("bin/kube-controller-manager"))
+        .args([
+            "--kubeconfig=kubeconfig",
+            "--secure-port=0",
+            "--service-account-private-key-file=accounts.key",
+        ])
+        .current_dir(folder)
+        .stdout(Stdio::null())
+        .stderr(File::create(scene.testbed.logs().join("tenant-controllers.log")).unwrap())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap()
+}
+
+/// The same as [`start`] for the etcd at any URL. It leaves the file `kubeconfig` in the folder.
+pub(super) fn start_on(scene: &Scene, folder: &Path, etcd: &str) -> (Child, Api<ConfigMap>) {
     let key = rcgen::KeyPair::generate().unwrap();
     for (file, text) in [
         ("tokens", format!("{TOKEN},admin,admin,system:masters\n")),
@@ -52,8 +73,12 @@ pub(super) fn start(scene: &Scene, folder: &Path, service: &str) -> (Child, Api<
     }
     let port = etcd_operator_testbed::reserve_port([127, 0, 0, 1]).unwrap().port();
     let process = Command::new(layout::running().unwrap().binaries.join("bin/kube-apiserver"))
-        .arg(format!("--etcd-servers=https://{service}.{}.svc:{CLIENT_PORT}", scene.namespace.name()))
-        .args(["--etcd-cafile=ca.pem", "--etcd-certfile=client.pem", "--etcd-keyfile=client.pem"])
+        .arg(format!("--etcd-servers={etcd}"))
+        .args(
+            ["--etcd-cafile=ca.pem", "--etcd-certfile=client.pem", "--etcd-keyfile=client.pem"]
+                .iter()
+                .filter(|_| etcd.starts_with("https:")),
+        )
         .arg(format!("--secure-port={port}"))
         .args(["--bind-address=127.0.0.1", "--cert-dir=.", "--token-auth-file=tokens"])
         .args(["--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24"])
@@ -65,6 +90,10 @@ pub(super) fn start(scene: &Scene, folder: &Path, service: &str) -> (Child, Api<
         .kill_on_drop(true)
         .spawn()
         .unwrap();
+    let kubeconfig = json!({"apiVersion": "v1", "kind": "Config", "current-context": "a",
+        "clusters": [{"name": "a", "cluster": {"server": format!("https://127.0.0.1:{port}"), "insecure-skip-tls-verify": true}}],
+        "users": [{"name": "a", "user": {"token": TOKEN}}], "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}]});
+    fs::write(folder.join("kubeconfig"), kubeconfig.to_string()).unwrap();
     let mut config = kube::Config::new(format!("https://127.0.0.1:{port}").parse().unwrap());
     // It has signed its own.
     config.accept_invalid_certs = true;

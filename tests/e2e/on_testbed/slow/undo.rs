@@ -1,5 +1,7 @@
 //! Deleted keys come back while etcd serves, and a cluster comes back from its bucket alone.
 
+mod namespaces;
+
 use std::{
     cell::{Cell, RefCell},
     fs,
@@ -99,11 +101,9 @@ async fn delete_and_undo(scene: &Scene, client: kube::Client, delay: Duration) {
     });
     let shown = shown.await.unwrap();
     let commands = Vec::from_iter(shown.lines().filter_map(|line| line.strip_prefix("  undo: ")));
-    // The fourth is for the CRD's APIService, which the API server creates again by itself.
-    assert!(commands.len() <= 4, "{shown}");
-    assert!(shown.contains("run the last one first"), "{shown}");
+    assert!(commands.len() <= 3, "{shown}");
     let version = maps.list(&ListParams::default()).await.unwrap().metadata.resource_version.unwrap();
-    for command in commands.iter().rev() {
+    for command in commands {
         println!("$ {command}\n{}", run_script(scene, &format!("{command} --yes")).await);
     }
     assert_eq!((list(&maps, 20).await, list(&orders, 40).await), before);
@@ -264,6 +264,24 @@ async fn a_cluster_with_tls_users_and_encryption_is_rebuilt_from_its_bucket_and_
     etcdctl(&scene, "db", "del /app/order").await;
     let undone = run(&scene, "restore db --prefix /app/ --at 2 --identity-secret age --yes").await;
     assert!(undone.contains("1 key returned"), "{undone}");
+    // From Git, and after a compaction from the backup.
+    for is_compacted in [false, true] {
+        let deleted: Value =
+            serde_json::from_str(&etcdctl(&scene, "db", "del /app/order -w json").await).unwrap();
+        let revision = &deleted["header"]["revision"];
+        let undo = format!("kubectl etcd undo db {revision} --identity-secret age");
+        if is_compacted {
+            windows(&scene, &store, revision).await;
+            etcdctl(&scene, "db", &format!("compact {revision}")).await;
+            assert_eq!(run(&scene, "get db /app/order --at 2 --identity-secret age").await, "1");
+            assert!(run_script(&scene, &format!("{undo} --dry-run")).await.contains("/app/order"));
+            assert!(run_script(&scene, &format!("{undo} --yes")).await.contains("1 key returned"));
+        } else {
+            let wait = "kubectl wait --for=condition=Ready --timeout=3m etcdprefixrestore --all";
+            run_script(&scene, &format!("{undo} --dry-run | kubectl apply -f - && {wait}")).await;
+        }
+        assert_eq!(etcdctl(&scene, "db", "get --from-key '' --keys-only").await.trim(), "/app/order");
+    }
     let last: Value = serde_json::from_str(&etcdctl(&scene, "db", "put /app/last 2 -w json").await).unwrap();
     windows(&scene, &store, &last["header"]["revision"]).await;
     let original = scene.get("db").await.spec;

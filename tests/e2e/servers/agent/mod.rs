@@ -1,6 +1,7 @@
 //! The agent as a program, between a real etcd and a real object store or a folder. Needs the testbed's binaries, no
 //! Kubernetes and no root.
 
+mod any_etcd;
 mod bucket;
 mod catalog;
 mod clouds;

@@ -24,7 +24,7 @@ const SMALL_REQUESTS: Change<'_> = &|task| task.limits.request = 65_536;
 
 /// Another source in the same folder.
 fn from_file(name: &str) -> impl Fn(&mut RestorePrefix) {
-    move |task| *task.source.store.path_mut() = name.into()
+    move |task| *task.source.as_mut().unwrap().store.path_mut() = name.into()
 }
 
 /// An etcd that tenants share, and a folder for the file `one.db`.
@@ -145,7 +145,8 @@ async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_tou
         fails(etcd.restore("r1", "/a/", &[few]), &["status: 0", "45 keys under /a/", "Nothing was changed"]);
         assert_eq!(etcd.revision().await, revision + 2);
         etcd.restore("r2", "/copy/", &[few]).unwrap();
-        let restored = etcd.restore("r3", "/a/", &[few, REPLACE]).unwrap();
+        etcd.restore("r3", "/a/", &[few, REPLACE]).unwrap();
+        assert!(etcd.under("etcd-operator.").await.is_empty());
         assert_eq!(etcd.under("/copy/").await, saved);
         assert_eq!(etcd.under("/a/").await, saved);
         for key in neighbours {
@@ -160,7 +161,7 @@ async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_tou
         etcd.put("/a/later", "new").await;
         fs::remove_file(etcd.folder.0.join("one.db")).unwrap();
         let before = etcd.revision().await;
-        assert_eq!(etcd.restore("r3", "/a/", &[few, REPLACE]), Ok(restored));
+        assert_eq!(etcd.restore("r3", "/a/", &[few, REPLACE]).unwrap().changes, None);
         assert_eq!(etcd.revision().await, before);
     }
 }
@@ -202,6 +203,11 @@ async fn a_damaged_file_is_refused_by_name_before_any_write_and_a_good_one_start
         fails(etcd.restore("r", "/a/", &[REPLACE]), &["one.db", why]);
     }
     assert_eq!(etcd.revision().await, 202, "only the start is recorded");
+    assert_ne!(
+        etcd.pair("etcd-operator.prefix-restore.r").await.lease(),
+        0,
+        "the record would stay for ever"
+    );
 
     fs::write(etcd.folder.0.join("good"), good).unwrap();
     support::shell(&etcd.folder.0, "gzip <good | head -c -1 >one.db");
@@ -268,7 +274,7 @@ async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
     let etcd = Shared::start("3.6", &[]).await;
     etcd.fill("/a/", 3, 10).await;
     etcd.save("/a/").unwrap();
-    etcd.restore("second", "/a/", &[REPLACE]).unwrap();
+    etcd.restore("second", "/a/", &[REPLACE, &|task| task.keeps_record = true]).unwrap();
     etcd.put("/a/later", "acknowledged").await;
     let before = etcd.revision().await;
     let older: [Change<'_>; 2] = [REPLACE, &|task| task.created = 99];
@@ -293,9 +299,9 @@ async fn an_expired_restore_does_not_begin_and_one_that_has_begun_is_finished() 
     assert_eq!(etcd.revision().await, before);
 
     etcd.interrupt("begun", "/b/", &[REPLACE, future]).await;
-    let artifact = etcd.restore("begun", "/b/", &late).unwrap();
+    etcd.restore("begun", "/b/", &late).unwrap();
     assert!(etcd.under("/b/").await == etcd.under("/a/").await);
-    assert_eq!(etcd.restore("begun", "/b/", &late), Ok(artifact), "its answer was lost");
+    etcd.restore("begun", "/b/", &late).expect("its answer was lost");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -394,8 +400,8 @@ async fn protected_keys_do_not_reach_a_prefix_of_a_cluster_that_protects_less() 
     etcd.put("/a/secret", "1").await;
     let protected = Origin { client_tls: ClientTlsMode::Mutual, ..origin("ns/db") };
     etcd.save_with("/a/", |task| task.origin = Some(protected)).unwrap();
-    let plain: Change<'_> = &|task| task.source.client_tls = Some(ClientTlsMode::None);
-    let mutual: Change<'_> = &|task| task.source.client_tls = Some(ClientTlsMode::Mutual);
+    let plain: Change<'_> = &|task| task.source.as_mut().unwrap().client_tls = Some(ClientTlsMode::None);
+    let mutual: Change<'_> = &|task| task.source.as_mut().unwrap().client_tls = Some(ClientTlsMode::Mutual);
     fails(etcd.restore("r", "/b/", &[plain]), &["is from a cluster with TLS"]);
     etcd.restore("r", "/b/", &[mutual]).unwrap();
 

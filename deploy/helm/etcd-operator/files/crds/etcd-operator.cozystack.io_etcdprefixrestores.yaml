@@ -32,11 +32,14 @@ spec:
     name: v1alpha2
     schema:
       openAPIV3Schema:
-        description: Restores the keys under one prefix from a backup, once, while the EtcdCluster in the same namespace serves.
+        description: Restores some keys or takes back some writes, once, while the EtcdCluster in the same namespace serves.
         properties:
           spec:
-            description: The backup to restore, the target cluster and the target prefix.
+            description: The cluster, the keys, and the state to restore or the writes to take back.
             properties:
+              allowOldEncryptionKey:
+                description: Also writes values that a Kubernetes API server has encrypted with a key that it no longer writes with.
+                type: boolean
               clusterRef:
                 description: The EtcdCluster, in the same namespace.
                 properties:
@@ -62,6 +65,16 @@ spec:
                 format: int64
                 minimum: 1.0
                 type: integer
+              match:
+                description: |-
+                  Only the keys that match one of these patterns. `*` stays within one segment of the path, `**` does not, and `\xNN` is
+                  any byte.
+                items:
+                  maxLength: 4096
+                  minLength: 1
+                  type: string
+                maxItems: 100
+                type: array
               prefix:
                 description: |-
                   The keys that begin with this text are restored, so /a includes /ab. For the file of a prefix it must end with a slash,
@@ -72,8 +85,15 @@ spec:
                 x-kubernetes-validations:
                 - message: write text without control characters
                   rule: self.matches("^[^\\x00-\\x1f\\x7f]*$")
+              revision:
+                description: Restores the keys as etcd itself has them at this revision, in place of a source.
+                format: int64
+                minimum: 1.0
+                type: integer
               source:
-                description: A folder of backups with a target, a snapshot of a whole cluster, or the file of an EtcdSnapshot with a prefix.
+                description: |-
+                  A folder of backups with a target, a snapshot of a whole cluster, or the file of an EtcdSnapshot with a prefix. An undo
+                  reads the continuous backup in this folder only if etcd has compacted its revisions.
                 properties:
                   allowMissingHash:
                     description: |-
@@ -285,10 +305,25 @@ spec:
                 x-kubernetes-validations:
                 - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
                   rule: "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1"
+              undo:
+                description: Takes back writes. A key that was written or deleted again since is left alone.
+                properties:
+                  deletes:
+                    description: Takes back only the deletions in these revisions.
+                    type: boolean
+                  revisions:
+                    description: A revision, a range such as "8125-8127", or several of them with commas between.
+                    maxLength: 4096
+                    pattern: ^[0-9]+(-[0-9]+)?(,[0-9]+(-[0-9]+)?)*$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write a revision, or a range such as 8125-8127
+                      rule: self.matches("^[0-9]+(-[0-9]+)?(,[0-9]+(-[0-9]+)?)*$")
+                required:
+                - revisions
+                type: object
             required:
             - clusterRef
-            - prefix
-            - source
             type: object
             x-kubernetes-validations:
             - message: the spec cannot be changed. Create another EtcdPrefixRestore
@@ -296,13 +331,19 @@ spec:
             - message: clusterRef.name must name the EtcdCluster to restore into
               rule: has(self.clusterRef.name) && size(self.clusterRef.name) > 0
             - message: prefix must not be empty. To restore all keys, use the EtcdCluster's restoreInPlace
-              rule: size(self.prefix) > 0
+              rule: (has(self.prefix) && size(self.prefix) > 0) || (has(self.match) && size(self.match) > 0) || has(self.undo)
+            - message: set one of source, revision and undo. An undo may have a source too
+              rule: "has(self.revision) ? !has(self.source) && !has(self.undo) : has(self.source) || has(self.undo)"
+            - message: an undo leaves every later write alone. Remove existingKeys and keepWritesAfter
+              rule: "!has(self.undo) || (!has(self.existingKeys) && !has(self.keepWritesAfter))"
+            - message: "the source of an undo is the folder of the continuous backup. Add target: {latest: true}"
+              rule: "!has(self.undo) || !has(self.source) || has(self.source.target)"
             - message: source.s3.key must be the exact key of the object, or the source needs a target
-              rule: has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)
+              rule: "!has(self.source) || has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)"
             - message: source.pvc.subPath must be the exact path of the file in the volume, or the source needs a target
-              rule: has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)
+              rule: "!has(self.source) || has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)"
             - message: an empty folder must not empty the prefix. Remove source.target.allowEmpty
-              rule: "!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty"
+              rule: "!has(self.source) || !has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty"
           status:
             default:
               observedGeneration: -1
@@ -326,10 +367,25 @@ spec:
                         description: Keys that were deleted.
                         format: int64
                         type: integer
+                      keys:
+                        description: The first keys that are written or deleted.
+                        items:
+                          type: string
+                        type: array
                       leaseEnded:
                         description: Keys that were left alone, because their lease has ended.
                         format: int64
                         type: integer
+                      leftAlone:
+                        description: The first of the keys that writtenMeanwhile counts.
+                        items:
+                          type: string
+                        type: array
+                      match:
+                        description: Set if revisions is a range that has the writes of other clients too. These patterns narrow its undo.
+                        items:
+                          type: string
+                        type: array
                       returned:
                         description: Keys that were absent, and are back.
                         format: int64
@@ -338,6 +394,9 @@ spec:
                         description: The cluster's revision before the first write. Restoring the prefix to it undoes the restore.
                         format: int64
                         type: integer
+                      revisions:
+                        description: The revisions that the last attempt has written. An undo of them takes it back.
+                        type: string
                       terminating:
                         description: "Of the keys that were written: Kubernetes objects with a deletionTimestamp, which Kubernetes deletes again."
                         format: int64
@@ -347,7 +406,7 @@ spec:
                         format: int64
                         type: integer
                       writtenMeanwhile:
-                        description: Keys that were left alone, because a client wrote them during the restore.
+                        description: Keys that were left alone, because a client has written or deleted them since.
                         format: int64
                         type: integer
                     type: object

@@ -73,7 +73,7 @@ async fn it_shows_each_write_and_its_undo_after_a_compaction_and_a_lost_segment_
     recorder.reaches(put(&server, "/orders/1", "again").await).await;
     client.compact(64, None).await.unwrap();
 
-    let undo = "kubectl etcd -n ns restore db --prefix /orders/ --at 62 --only-missing";
+    let undo = "kubectl etcd -n ns undo db 63";
     let deletions = rows(&store, "--deletes", "prefix count fromRevision toRevision undo");
     assert_eq!(deletions, json!([["/orders/", 60, 63, 63, undo]]));
     let groups = json!([["put", 60, 2, 61], ["put", 1, 62, 62], ["delete", 60, 63, 63], ["put", 1, 64, 64]]);
@@ -83,10 +83,7 @@ async fn it_shows_each_write_and_its_undo_after_a_compaction_and_a_lost_segment_
     assert_eq!(rows(&store, "/bin/ --values", "keyBase64 valueBase64"), json!([["L2Jpbi//Gw==", "/g=="]]));
     assert_eq!(rows(&store, "--each --since 61 --until 62", "revision"), json!([[61], [62]]));
     let table = history(&store, "").unwrap();
-    assert!(
-        table.contains(undo) && table.contains(r"/bin/\xff\u{1b}") && !table.contains("s3cret"),
-        "{table}"
-    );
+    assert!(table.contains(undo) && table.contains(r"/bin/\xff\x1b") && !table.contains("s3cret"), "{table}");
     assert!(history(&store, "--since 5 --until 3").unwrap_err().contains("is after --until"));
 
     // The last one with writes.
@@ -95,5 +92,6 @@ async fn it_shows_each_write_and_its_undo_after_a_compaction_and_a_lost_segment_
     fs::remove_file(segments.lines().rfind(has_writes).unwrap()).unwrap();
     let all = rows(&store, "", "type toRevision");
     assert!(all.as_array().unwrap().contains(&json!(["gap", 62])), "{all}");
+    assert!(history(&store, "").unwrap().contains("before it: kubectl etcd -n ns restore db --at "));
     assert_eq!(rows(&store, "--deletes --since 63", "count").as_array().unwrap().last(), Some(&json!([60])));
 }

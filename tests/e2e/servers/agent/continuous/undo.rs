@@ -1,4 +1,4 @@
-//! Restores of random prefixes to random points of a random history, beside a writer and with an agent that is killed. Each
+//! Restores and undos of random keys and revisions in a random history, beside a writer and with an agent that is killed. Each
 //! result equals that of a simple model.
 //!
 //! `SEED` repeats the choices of a run, though not its timing. `RESTORES` is their number (12).
@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, env};
 
 use etcd_client::{DeleteOptions, PutOptions, WatchOptions};
-use etcd_operator_task::{Changes, ExistingKeys, RestorePrefix};
+use etcd_operator_task::{Changes, ExistingKeys, RestorePrefix, Undo};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::*;
@@ -95,13 +95,14 @@ fn model(mut state: State, saved: &State, prefix: &str, replaces: bool, leases: 
     state
 }
 
-/// Kills the agent after `patience` seconds, and each next one later, until one ends by itself. Returns its changes.
-fn restore_with_crashes(place: &Place, task: &RestorePrefix, mut patience: f64) -> Changes {
+/// Kills the agent after `patience` seconds, and each next one later, until one ends by itself. Returns its changes,
+/// unless a killed agent had finished.
+fn restore_with_crashes(place: &Place, task: &RestorePrefix, mut patience: f64) -> Option<Changes> {
     loop {
         let attempt =
             restore_prefix(&place.with("UNDER", &format!("timeout -s KILL {patience}")), task.clone());
         if attempt.output.status.success() {
-            return read_artifact(&attempt).unwrap().changes.unwrap();
+            return read_artifact(&attempt).unwrap().changes;
         }
         assert!(matches!(attempt.output.status.code(), None | Some(137)), "{attempt:?}");
         patience *= 1.15;
@@ -145,7 +146,7 @@ async fn a_restore_does_not_take_the_writes_of_another_for_a_clients() {
     recorder.reaches(right).await;
     let restore = |number, target: i64, begun: i64| {
         let task = replacing(&server, &place.to(&target.to_string()), number, "/a", begun);
-        read_artifact(&restore_prefix(&place, task))
+        read_artifact(&restore_prefix(&place, RestorePrefix { keeps_record: true, ..task }))
     };
     restore(1, wrong, right).unwrap();
     let refusal = restore(2, right, right).unwrap_err();
@@ -211,7 +212,7 @@ async fn a_restored_prefix_equals_the_model() {
         let task = RestorePrefix { existing_keys, ..replacing(&server, &point, round, prefix, begun) };
         let mut expected = model(before.clone(), &saved, prefix, replaces, &work.leases);
         let counted =
-            restore_with_crashes(&point, &RestorePrefix { is_dry_run: true, ..task.clone() }, 120.0);
+            restore_with_crashes(&point, &RestorePrefix { is_dry_run: true, ..task.clone() }, 120.0).unwrap();
         let returned = expected.keys().filter(|key| !before.contains_key(*key)).count();
         let differing = expected.iter().filter(|(key, now)| before.get(*key) != Some(now)).count();
         let counts = [returned, differing - returned, before.len() + returned - expected.len()];
@@ -228,8 +229,126 @@ async fn a_restored_prefix_equals_the_model() {
         let after = state(&work.client).await.1;
         let wrong = expected.keys().chain(after.keys()).find(|key| expected.get(*key) != after.get(*key));
         assert_eq!(wrong.map(|key| key.escape_ascii().to_string()), None, "{changes:?}");
-        let own = changes.returned + changes.changed + changes.deleted;
-        assert_eq!(count_events(&mut work.client, begun).await, own as usize + written.len(), "{changes:?}");
+        if let Some(changes) = changes {
+            let own = changes.returned + changes.changed + changes.deleted;
+            assert_eq!(
+                count_events(&mut work.client, begun).await,
+                own as usize + written.len(),
+                "{changes:?}"
+            );
+        }
         points.push((place.to(&begun.to_string()), before));
     }
+}
+
+/// A revision, a key, and its value and lease unless it was deleted.
+type Event = (i64, Vec<u8>, Option<(Vec<u8>, i64)>);
+
+/// Appends the writes since the last of `log`.
+async fn extend_log(client: &mut Client, log: &mut Vec<Event>) {
+    let (now, mut reached) = (state(client).await.0, log.last().map_or(1, |event| event.0));
+    let all = WatchOptions::new().with_all_keys().with_start_revision(reached + 1);
+    let mut watch = client.watch("", Some(all)).await.unwrap();
+    while reached < now {
+        for event in watch.message().await.unwrap().unwrap().events() {
+            let pair = event.kv().unwrap();
+            reached = pair.mod_revision();
+            log.push((
+                reached,
+                pair.key().to_vec(),
+                (pair.version() > 0).then(|| (pair.value().to_vec(), pair.lease())),
+            ));
+        }
+    }
+}
+
+/// What an undo makes of `state`: the last writes of each key go, as far as all of them are taken back.
+fn model_undo(mut state: State, log: &[Event], is_taken: impl Fn(&Event) -> bool, leases: &[i64]) -> State {
+    for key in std::collections::BTreeSet::from_iter(log.iter().map(|event| &event.1)) {
+        match log.iter().rfind(|event| event.1 == *key && !is_taken(event)).and_then(|event| event.2.clone())
+        {
+            Some((_, lease)) if lease != 0 && !leases.contains(&lease) => {}
+            Some(earlier) => drop(state.insert(key.clone(), earlier)),
+            None => drop(state.remove(key)),
+        }
+    }
+    state
+}
+
+/// Patterns, and which keys they match.
+type Patterns = (&'static [&'static str], fn(&[u8]) -> bool);
+
+const PATTERNS: [Patterns; 5] = [
+    (&[], |_| true),
+    (&["/a/**"], |key| key.starts_with(b"/a/")),
+    (&["/a/*"], |key| key.strip_prefix(b"/a/").is_some_and(|rest| !rest.contains(&b'/'))),
+    (&[r"**\xff", "e**"], |key| key.ends_with(b"\xff") || key.starts_with(b"e")),
+    (&["/ü/**", "/a"], |key| key.starts_with("/ü/".as_bytes()) || key == b"/a"),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_from_etcd_or_from_the_backup_equals_the_model() {
+    let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let seed = number("SEED").unwrap_or_else(rand::random);
+    println!("SEED={seed}");
+    let folder = Folder::new();
+    let place = crate::agent::support::volume(&folder.0, "");
+    let (server, mut recorder) = begin(&place).await;
+    let mut work =
+        Workload { rng: StdRng::seed_from_u64(seed), client: server.raw().await, leases: Vec::new() };
+    let (place, mut log, mut oldest) = (place.to("latest"), Vec::new(), 1);
+    for round in 0..number("RESTORES").unwrap_or(12) {
+        for _ in 0..work.rng.random_range(20..100) {
+            work.step().await;
+        }
+        extend_log(&mut work.client, &mut log).await;
+        let (now, before) = state(&work.client).await;
+        // One or two ranges. Every third round has them only in the backup, in part.
+        let earliest = if round % 3 == 2 { 2 } else { oldest + 1 }.max(now - 100).min(now);
+        let mut ends = [(); 4].map(|()| work.rng.random_range(earliest..=now));
+        ends.sort_unstable();
+        let ranges = if work.rng.random() {
+            vec![ends[0]..=ends[3]]
+        } else {
+            vec![ends[0]..=ends[1], ends[2]..=ends[3]]
+        };
+        if round % 3 == 2 {
+            recorder.reaches(now).await;
+            oldest = work.rng.random_range(ends[0].max(oldest + 1).min(now)..=now);
+            work.client.compact(oldest, None).await.unwrap();
+        }
+        let ((patterns, matches), only_deletes) =
+            (*PATTERNS.choose(&mut work.rng).unwrap(), work.rng.random_ratio(1, 3));
+        let revisions =
+            Vec::from_iter(ranges.iter().map(|range| format!("{}-{}", range.start(), range.end()))).join(",");
+        println!(
+            "undo {revisions} of {patterns:?} at revision {now}, oldest {oldest}, only deletions: {only_deletes}"
+        );
+        let is_taken = |(revision, key, value): &Event| {
+            ranges.iter().any(|range| range.contains(revision))
+                && matches(key)
+                && (value.is_none() || !only_deletes)
+        };
+        let mut expected = model_undo(before, &log, is_taken, &work.leases);
+        let mut task = request(&server, &place, round, "");
+        (task.undo, task.patterns) =
+            (Some(Undo { revisions, only_deletes }), patterns.iter().map(|it| (*it).to_owned()).collect());
+        task.source.take_if(|_| ends[0] > oldest && round % 2 == 0);
+
+        let (point, again, patience) = (place.clone(), task.clone(), work.rng.random_range(0.05..0.4));
+        let undo = tokio::task::spawn_blocking(move || restore_with_crashes(&point, &task, patience));
+        let written = work.write_during(&undo).await;
+        let changes = undo.await.unwrap();
+        for (key, value) in &written {
+            expected.remove(key);
+            expected.extend(value.clone().map(|value| (key.clone(), (value, 0))));
+        }
+        let (revision, after) = state(&work.client).await;
+        let wrong = expected.keys().chain(after.keys()).find(|key| expected.get(*key) != after.get(*key));
+        assert_eq!(wrong.map(|key| key.escape_ascii().to_string()), None, "{changes:?}");
+        restore_with_crashes(&place, &again, 120.0);
+        assert_eq!(state(&work.client).await.0, revision, "a second undo has written");
+    }
+    extend_log(&mut work.client, &mut log).await;
+    assert!(log.iter().all(|event| !event.1.starts_with(RECORDS)));
 }

@@ -101,7 +101,7 @@ async fn each_key_that_returns_changes_or_goes_has_a_revision_of_its_own() {
             revisions.extend(answer.events().iter().map(|event| event.kv().unwrap().mod_revision()));
         }
         assert!(revisions.is_sorted_by(|a, b| a < b), "{source:?}: {revisions:?}");
-        assert_eq!(etcd.under("etcd-operator.").await.len(), 1, "the keys of the lanes stay");
+        assert!(etcd.under("etcd-operator.").await.is_empty(), "the record stays");
     }
 }
 
@@ -169,7 +169,7 @@ async fn only_live_keys_count_against_the_room_and_a_compaction_makes_it() {
     }
     let limit: Change<'_> = &|task| task.limits.database = QUOTA.cast_unsigned();
     let never_compacted: [Change<'_>; 4] = [KEEP, SNAPSHOT, limit, &|task| task.keeps_history = true];
-    fails(etcd.restore("kept", "/a/", &never_compacted), &["a retention of 0", "Nothing was changed"]);
+    fails(etcd.restore("kept", "/a/", &never_compacted), &["does not compact", "Nothing was changed"]);
 
     // As the operator does it.
     let compact = async {

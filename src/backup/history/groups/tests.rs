@@ -1,0 +1,113 @@
+use std::collections::HashMap;
+
+use etcd_operator_core::time::Time;
+
+use super::*;
+
+/// Each line is one revision, counted from 1: its second or `-`, then `new`, `put`, `mark` or `delete`, and its keys. Returns the
+/// groups, each with its undo.
+fn sum_up(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    let (mut groups, mut all, mut marked) = (Groups::default(), Vec::new(), HashMap::new());
+    for (revision, line) in (1..).zip(lines) {
+        let [second, verb, ref keys @ ..] = line.as_ref().split(' ').collect::<Vec<_>>()[..] else {
+            panic!("too few words")
+        };
+        let at = Stamp { revision, time: second.parse::<u64>().ok().map(|second| Time(second * 1_000)) };
+        for key in keys.iter().map(|key| (*key).to_owned()) {
+            let began = marked.remove(&key).filter(|_| verb == "delete").unwrap_or(at);
+            marked.extend((verb == "mark").then(|| (key.clone(), at)));
+            let (value, created) =
+                ((verb != "delete").then(Default::default), if verb == "new" { revision } else { 0 });
+            all.extend(groups.add(&Write {
+                at,
+                began,
+                key: key.into(),
+                value,
+                lease: 0,
+                created,
+                is_terminating: verb == "mark",
+            }));
+        }
+    }
+    let describe = |group: Group| {
+        let undo = group.undo().map(|Undo { revisions, only_deletes, patterns }| {
+            format!(": {revisions}{} {}", if only_deletes { " --deletes" } else { "" }, patterns.join(" "))
+        });
+        let verb = if group.change == Change::Put { "put" } else { "deleted" };
+        format!(
+            "{} {verb} {}{}",
+            group.count,
+            group.prefix.escape_ascii(),
+            undo.unwrap_or_default().trim_end()
+        )
+    };
+    all.into_iter().chain(groups.finish()).map(describe).collect()
+}
+
+fn list_deletions(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    sum_up(lines).into_iter().filter(|row| row.contains(" deleted ")).collect()
+}
+
+#[test]
+fn a_revision_that_deletes_several_keys_has_its_own_row_whatever_is_around_it() {
+    let lines = ["- delete /app/40/a", "- delete /app/1/a /app/2/a /app/3/b", "- delete /app/40/b"];
+    assert_eq!(sum_up(lines), ["1 deleted /app/40/a: 1", "3 deleted /app/: 2", "1 deleted /app/40/b: 3"]);
+}
+
+#[test]
+fn a_burst_is_one_row_across_folders_beside_puts_and_across_the_end_of_a_minute() {
+    let lines = ["0 new /a/1", "59 delete /a/1", "60 put /a/3", "61 delete /a/b/2", "70 delete /a/3"];
+    assert_eq!(list_deletions(lines), ["2 deleted /a/: 2-4 --deletes", "1 deleted /a/3: 5"]);
+    let sessions = (0..3 * MOST_GROUPS).map(|n| format!("- delete /app/sessions/{n}/token"));
+    assert_eq!(sum_up(sessions), ["60000 deleted /app/sessions/: 1-60000"]);
+}
+
+#[test]
+fn routine_deletions_are_not_swept_into_a_burst() {
+    for (routine, between) in
+        [("/app/jobs/", "new"), ("/app/jobs/", "put"), ("/locks/", "put"), ("/app/events/", "put")]
+    {
+        let step = |n: usize| {
+            let accident = (5..15).contains(&n).then(|| format!("- delete /app/users/{n}"));
+            [format!("- {between} {routine}{n}"), format!("- delete {routine}{n}")]
+                .into_iter()
+                .chain(accident)
+        };
+        let rows = list_deletions((0..20).flat_map(step));
+        assert_eq!(rows[1..], ["10 deleted /app/users/: 13-40 --deletes /app/users/*"], "{rows:?}");
+    }
+}
+
+#[test]
+fn each_of_two_namespaces_has_one_row_from_its_mark_on() {
+    let lines = [
+        "- mark /r/namespaces/shop",
+        "- mark /r/namespaces/pods",
+        "- mark /r/pods/shop/a",
+        "- delete /r/secrets/pods/a",
+        "- delete /r/pods/other/a",
+        "- delete /r/pods/shop/a",
+        "- delete /r/services/specs/shop/a",
+        "- delete /r/namespaces/shop",
+    ];
+    let rows = [
+        "3 deleted /r/namespaces/shop: 1-8 /r/namespaces/shop /r/*/**/shop/*",
+        "1 deleted /r/namespaces/pods: 2-4 /r/namespaces/pods /r/*/**/pods/*",
+        "1 deleted /r/pods/other/a: 5",
+    ];
+    assert_eq!(sum_up(lines), rows);
+}
+
+#[test]
+fn the_undo_of_a_marked_object_begins_at_the_mark() {
+    assert_eq!(
+        list_deletions(["0 mark /a/1", "0 put /a/2", "70 delete /a/1"]),
+        ["1 deleted /a/1: 1-3 --deletes /a/1"]
+    );
+}
+
+#[test]
+fn one_overwritten_key_has_an_undo_and_a_crowded_folder_becomes_one_row() {
+    assert_eq!(sum_up(["- new /c/a", "- new /c/b", "- put /c/a"]), ["2 put /c/", "1 put /c/a: 3 /c/a"]);
+    assert_eq!(sum_up((0..100).map(|n| format!("- new /s/{n}/token"))), ["100 put /s/"]);
+}
