@@ -38,8 +38,13 @@ spec:
             description: The cluster, the keys, and the state to restore or the writes to take back.
             properties:
               allowOldEncryptionKey:
-                description: Also writes values that a Kubernetes API server has encrypted with a key that it no longer writes with.
+                description: Also writes values that a Kubernetes API server has encrypted with a key that no live object of their kind has.
                 type: boolean
+              clusterID:
+                description: The EtcdCluster's status.clusterID. Nothing is changed in a cluster with another ID, whose revisions are other writes.
+                maxLength: 16
+                minLength: 1
+                type: string
               clusterRef:
                 description: The EtcdCluster, in the same namespace.
                 properties:
@@ -334,6 +339,8 @@ spec:
               rule: (has(self.prefix) && size(self.prefix) > 0) || (has(self.match) && size(self.match) > 0) || has(self.undo)
             - message: set one of source, revision and undo. An undo may have a source too
               rule: "has(self.revision) ? !has(self.source) && !has(self.undo) : has(self.source) || has(self.undo)"
+            - message: "undo and revision need clusterID: the status.clusterID of the EtcdCluster whose revisions they name"
+              rule: has(self.clusterID) || (!has(self.undo) && !has(self.revision))
             - message: an undo leaves every later write alone. Remove existingKeys and keepWritesAfter
               rule: "!has(self.undo) || (!has(self.existingKeys) && !has(self.keepWritesAfter))"
             - message: "the source of an undo is the folder of the continuous backup. Add target: {latest: true}"

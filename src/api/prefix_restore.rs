@@ -40,6 +40,8 @@ use crate::{EtcdSnapshotStatus, RestoreSource};
         .message("prefix must not be empty. To restore all keys, use the EtcdCluster's restoreInPlace"),
     validation = Rule::new("has(self.revision) ? !has(self.source) && !has(self.undo) : has(self.source) || has(self.undo)")
         .message("set one of source, revision and undo. An undo may have a source too"),
+    validation = Rule::new("has(self.clusterID) || (!has(self.undo) && !has(self.revision))")
+        .message("undo and revision need clusterID: the status.clusterID of the EtcdCluster whose revisions they name"),
     validation = Rule::new("!has(self.undo) || (!has(self.existingKeys) && !has(self.keepWritesAfter))")
         .message("an undo leaves every later write alone. Remove existingKeys and keepWritesAfter"),
     validation = Rule::new("!has(self.undo) || !has(self.source) || has(self.source.target)")
@@ -60,6 +62,11 @@ pub struct EtcdPrefixRestoreSpec {
     /// reads the continuous backup in this folder only if etcd has compacted its revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<RestoreSource>,
+
+    /// The EtcdCluster's status.clusterID. Nothing is changed in a cluster with another ID, whose revisions are other writes.
+    #[serde(default, rename = "clusterID", skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 16))]
+    pub cluster_id: Option<String>,
 
     /// Restores the keys as etcd itself has them at this revision, in place of a source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,7 +89,7 @@ pub struct EtcdPrefixRestoreSpec {
     #[schemars(length(max = 100), inner(length(min = 1, max = 4_096)))]
     pub patterns: Vec<String>,
 
-    /// Also writes values that a Kubernetes API server has encrypted with a key that it no longer writes with.
+    /// Also writes values that a Kubernetes API server has encrypted with a key that no live object of their kind has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_old_encryption_key: bool,
 

@@ -9,10 +9,6 @@ use serde::Deserialize;
 
 pub use self::describe::{Described, describe};
 
-/// How the key begins that records the progress of a prefix restore, before the UID. It has no slash, so no prefix file has it. A merge
-/// passes over it.
-pub(crate) const RECORDS: &str = "etcd-operator.prefix-restore.";
-
 /// `mvccpb.KeyValue`, as far as a restore of the key needs it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Pair {

@@ -21,6 +21,14 @@ impl RevisionSet {
         self.0.last().map_or(0, |range| *range.end())
     }
 
+    pub(crate) fn join(self, other: &Self) -> Self {
+        self.0.into_iter().chain(other.0.iter().cloned()).collect()
+    }
+
+    pub(crate) fn count_ranges(&self) -> usize {
+        self.0.len()
+    }
+
     pub(crate) fn contains(&self, revision: i64) -> bool {
         let at = self.0.partition_point(|range| *range.end() < revision);
         self.0.get(at).is_some_and(|range| range.contains(&revision))
@@ -49,10 +57,10 @@ fn parse_range(text: &str) -> Result<RangeInclusive<i64>, String> {
     match (start.parse::<i64>(), format!("{}{end}", shared.unwrap_or_default()).parse::<i64>()) {
         (Ok(start), Ok(end)) if start > end => Err(format!("{text} ends before it begins")),
         (Ok(start), Ok(end)) if start > 0 => Ok(start..=end),
-        _ => Err(
-            "write a revision such as 8125, or a range such as 8125-8127. kubectl etcd history shows them"
-                .to_owned(),
-        ),
+        _ => {
+            Err("write a revision such as 8125, or a range such as 8125-8127. The history shows them"
+                .to_owned())
+        }
     }
 }
 

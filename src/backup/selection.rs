@@ -4,7 +4,10 @@ use std::{borrow::Cow, fmt::Write as _};
 
 use regex::bytes::Regex;
 
-use crate::{failure::Failure, object::RECORDS};
+use crate::failure::Failure;
+
+/// How the key begins that records the progress of a prefix restore, before the UID. It has no slash, so no prefix file has it.
+pub(crate) const RECORDS: &str = "etcd-operator.prefix-restore.";
 
 /// The keys that begin with a prefix and, if there are patterns, match one of them. The default has all keys.
 #[derive(Debug, Clone, Default)]

@@ -28,26 +28,33 @@ fn prepare_handshake(name: &str, tls: &TlsConfig, host: &str) -> Result<(Handsha
 }
 
 impl Route {
-    /// To an `http`, `https` or `unix` URL. Only `https` uses `tls`.
+    /// To an `http`, `https`, `unix` or `unixs` URL.
     ///
     /// # Errors
     /// If the URL is not valid, or its certificates are missing or unusable.
     pub fn of_url(url: &str, tls: Option<&TlsConfig>) -> Result<Self, EtcdFailure> {
         let name = url.to_owned();
+        let secure = |host: &str| match tls {
+            Some(tls) => prepare_handshake(url, tls, host),
+            None => Err(EtcdFailure::Tls(format!("{url}: no CA is given"))),
+        };
         #[cfg(unix)]
-        if let Some(path) = url.strip_prefix("unix://").or(url.strip_prefix("unix:")).map(str::to_owned) {
+        if let Some((scheme @ ("unix" | "unixs"), path)) = url.split_once(':') {
+            let path = path.strip_prefix("//").unwrap_or(path).to_owned();
+            // etcd names a socket after its host and port.
+            let host = path.rsplit('/').next().and_then(|file| file.split(':').next()).unwrap_or_default();
+            let tls = (scheme == "unixs").then(|| secure(host)).transpose()?;
             let connect = |path| async { Ok(Box::new(tokio::net::UnixStream::connect(path).await?) as _) };
             let open = Arc::new(move || connect(path.clone()).boxed());
-            return Ok(Self { name, authority: "localhost".to_owned(), tls: None, open });
+            return Ok(Self { name, authority: "localhost".to_owned(), tls, open });
         }
         let invalid =
             || EtcdFailure::Unreachable(format!("{url} is not a URL such as https://127.0.0.1:2379"));
         let uri: Uri = url.parse().map_err(|_| invalid())?;
         let host = uri.host().ok_or_else(invalid)?;
-        let (tls, port) = match (uri.scheme_str(), tls) {
-            (Some("http"), _) => (None, 80),
-            (Some("https"), Some(tls)) => (Some(prepare_handshake(url, tls, host)?), 443),
-            (Some("https"), None) => return Err(EtcdFailure::Tls(format!("{url}: no CA is given"))),
+        let (tls, port) = match uri.scheme_str() {
+            Some("http") => (None, 80),
+            Some("https") => (Some(secure(host)?), 443),
             _ => return Err(invalid()),
         };
         let authority = format!("{host}:{}", uri.port_u16().unwrap_or(port));

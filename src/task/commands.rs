@@ -151,6 +151,8 @@ pub struct RestorePrefix {
     pub keeps_record: bool,
     /// The backup. None if etcd has the revisions.
     pub source: Option<Source>,
+    /// Its `clusterID`.
+    pub cluster_id: Option<String>,
     /// Its `revision`.
     pub revision: Option<i64>,
     /// Its `undo`.

@@ -187,7 +187,7 @@ fn the_golden_objects_really_set_every_field_of_our_own() {
         for part in ["spec", "status"] {
             apiserver::unset(&schema["properties"][part], &object[part], part, &mut missing);
         }
-        // A location, a rule, a permission, TLS and a policy's clusters are one of several things; the golden object has one of each.
+        // A location, a rule, a permission, TLS, a policy's clusters and a restore's state are one of several things; the golden object has one of each.
         let others = [
             ".pvc",
             "certManager",
@@ -199,6 +199,8 @@ fn the_golden_objects_really_set_every_field_of_our_own() {
             ".prefix",
             "skipSnapshot",
             "spec.clusterRef",
+            "spec.undo",
+            "spec.revision",
         ];
         // These need a certificate that the operator asks for.
         missing.retain(|path| !path.ends_with(".dnsNames") && !path.ends_with(".ipAddresses"));

@@ -21,10 +21,10 @@ use crate::{
 
 /// The most revisions that are watched.
 pub const RECENT: i64 = 10_000;
-/// The most bytes of values that are watched, as far as a sample tells.
+/// The most bytes that are watched, as far as a sample tells.
 const WATCHED_BYTES: u64 = 16 << 20;
-/// The first sample has this many revisions, and each next one that many times more.
-const STEP: i64 = 16;
+/// The revisions of the first sample, and how many times more each next one has.
+const SAMPLES: (i64, i64) = (16, 4);
 /// How long a watch that is behind may stay silent.
 const SILENCE: Duration = Duration::from_secs(30);
 
@@ -64,6 +64,11 @@ impl<'a> Retained<'a> {
     /// Whether the state at this revision is known.
     pub fn has(&self, revision: i64) -> bool {
         (self.oldest..=self.newest).contains(&revision)
+    }
+
+    /// The snapshot that a read has downloaded, if one has.
+    pub(crate) fn snapshot(&self) -> Option<&Database> {
+        if let Origin::Etcd { snapshot, .. } = &self.origin { snapshot.get() } else { None }
     }
 
     /// Visits the writes of these revisions in order.
@@ -129,20 +134,21 @@ fn compacted(oldest: i64) -> Failure {
 /// etcd does not tell the size of a backlog, so ever larger samples from its end are measured.
 async fn is_cheap_to_watch(etcd: &Keys, first: i64) -> Result<bool, Failure> {
     let newest = etcd.revision().await.map_err(etcd_failure)?;
-    let (backlog, mut sample) = (newest - first + 1, STEP);
+    let (backlog, mut sample) = (newest - first + 1, SAMPLES.0);
     // The default period is `RECENT`, and clients go on writing meanwhile.
     if backlog > RECENT + RECENT / 5 {
         return Ok(false);
     }
     while sample < backlog && etcd.status.db_size_in_use > WATCHED_BYTES {
-        let mut bytes = 0;
+        let (mut keys, mut values) = (0, 0);
         let mut measure = |pair: Pair, _| {
-            bytes += pair.value.len() as u64;
+            (keys, values) = (keys + pair.key.len() as u64, values + pair.value.len() as u64);
             Ok::<(), Failure>(())
         };
         watch(etcd, newest - sample + 1..=newest, &mut measure).await?;
-        let next = backlog.min(sample * STEP);
-        if bytes * next.unsigned_abs() / sample.unsigned_abs() > WATCHED_BYTES {
+        let next = backlog.min(sample * SAMPLES.1);
+        // One mass deletion says nothing about the revisions before it.
+        if keys + values * next.unsigned_abs() / sample.unsigned_abs() > WATCHED_BYTES {
             return Ok(false);
         }
         sample = next;

@@ -31,8 +31,10 @@ const METADATA: [(u32, &str); 7] = [
 pub struct Described {
     /// Kind, namespace and name of a Kubernetes object.
     pub object: Option<String>,
-    /// The manager that has changed that object last, by its `managedFields`.
+    /// The manager with the latest entry in its `managedFields`, except those for its status.
     pub writer: Option<String>,
+    /// That entry. While it stays the same, another client has made any change.
+    pub entry: Vec<u8>,
     /// Whether it is a Secret whose data is left out.
     pub hides_data: bool,
     /// Whole lines, without control characters but tabs.
@@ -73,7 +75,9 @@ fn describe_json(value: &[u8], shows_secrets: bool) -> Option<Described> {
     let (kind, version) = (object["kind"].as_str()?.to_owned(), object["apiVersion"].as_str()?);
     let hides_data = (version, &*kind) == ("v1", "Secret") && !shows_secrets;
     let managers = object["metadata"].as_object_mut()?.remove("managedFields").unwrap_or_default();
-    let last = managers.as_array().and_then(|all| all.iter().max_by_key(|entry| entry["time"].as_str()));
+    let last = managers.as_array().and_then(|all| {
+        all.iter().filter(|entry| entry["subresource"] != "status").max_by_key(|entry| entry["time"].as_str())
+    });
     for map in ["/data", "/stringData", "/metadata/annotations"].into_iter().filter(|_| hides_data) {
         for secret in object
             .pointer_mut(map)
@@ -91,6 +95,7 @@ fn describe_json(value: &[u8], shows_secrets: bool) -> Option<Described> {
         writer: last
             .and_then(|entry| entry["manager"].as_str())
             .map(|name| show_bytes(name.as_bytes()).into()),
+        entry: last.map(Value::to_string).unwrap_or_default().into(),
         hides_data,
         text: show_lines(format!("{object:#}").as_bytes(), ""),
     })
@@ -174,9 +179,11 @@ fn describe_protobuf(envelope: &[u8], shows_secrets: bool) -> Option<Described> 
             .all(1)
             .find_map(|field| if let Field::Number(number) = field { Some(number) } else { None })
     };
+    let last = metadata.children(17).filter(|entry| entry.bytes(8) != b"status").max_by_key(seconds);
     Some(Described {
         object: Some(name_object(&kind, &metadata.text(3), &metadata.text(1))),
-        writer: metadata.children(17).max_by_key(seconds).map(|entry| entry.text(1)),
+        writer: last.as_ref().map(|entry| entry.text(1)),
+        entry: last.map(|entry| [1, 4, 7].map(|tag| entry.bytes(tag)).concat()).unwrap_or_default(),
         hides_data,
         text,
     })
@@ -242,6 +249,7 @@ mod tests {
             (12, &entry),
             (17, &manager(b"helm", 9)),
             (17, &manager(b"kubectl", 5)),
+            (17, &[manager(b"controller", 20), encode(&[(8, b"status")])].concat()),
         ]);
         let envelope = encode(&[
             (1, &encode(&[(1, b"v1"), (2, kind.as_bytes())])),

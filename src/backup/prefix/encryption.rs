@@ -1,6 +1,6 @@
 //! Keeps out values that a Kubernetes API server may no longer decrypt. One such value fails every list of its kind.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use etcd_operator_etcd::Keys;
 
@@ -10,33 +10,28 @@ use crate::{
     selection::show_bytes,
 };
 
-/// For each resource's folder and encryption key: the last revision of the values that are to be written.
+/// The encryption keys of the values that are to be written, each with the folder of its resource.
 #[derive(Default)]
-pub(super) struct EncryptionKeys(BTreeMap<(String, Vec<u8>), i64>);
+pub(super) struct EncryptionKeys(BTreeSet<(String, Vec<u8>)>);
 
 impl EncryptionKeys {
     pub(super) fn add(&mut self, pair: &Pair) {
         let Some(name) = read_encryption_key(&pair.value) else { return };
         // Such as `/registry/secrets/`.
         let folder = String::from_utf8_lossy(&pair.key).split_inclusive('/').take(3).collect();
-        let revision = self.0.entry((folder, name.to_vec())).or_default();
-        *revision = pair.revision.max(*revision);
+        self.0.insert((folder, name.to_vec()));
     }
 
-    /// Refuses an encryption key that no live object of its resource has, if one was written with another key since.
+    /// Refuses an encryption key if its resource has live objects, and none of them has that key.
     pub(super) async fn check(&self, etcd: &Keys) -> Result<(), Failure> {
-        'keys: for ((folder, name), revision) in &self.0 {
-            let (mut scan, mut is_replaced) = (etcd.scan(folder).await.map_err(etcd_failure)?, false);
+        'keys: for (folder, name) in &self.0 {
+            let mut scan = etcd.scan(folder).await.map_err(etcd_failure)?;
             while let Some(page) = etcd.page_across_compactions(&mut scan).await.map_err(etcd_failure)? {
-                for entry in &page {
-                    match read_encryption_key(&entry.value) {
-                        Some(live) if live == name => continue 'keys,
-                        Some(_) => is_replaced |= entry.revision > *revision,
-                        None => {}
-                    }
+                if page.iter().any(|entry| read_encryption_key(&entry.value) == Some(name)) {
+                    continue 'keys;
                 }
             }
-            if is_replaced {
+            if scan.count > 0 {
                 return Err(Failure::Permanent(format!(
                     "values under {folder} are encrypted with {}, which no live object there uses. If the API server cannot \
                      decrypt them, it fails every list of that kind. Make sure that its EncryptionConfiguration has that key, and \

@@ -216,19 +216,8 @@ impl Extract {
         added
     }
 
-    /// Adds the last version up to `revision` of each key that was not deleted by then.
     fn add_database(&mut self, database: &Path, revision: i64, filter: Filter<'_>) -> Result<(), Failure> {
-        let (mut survivors, end) = (Survivors::default(), position(revision.cast_unsigned() + 1, 0));
-        let mut visit = |position: &[u8], encoded: &[u8]| {
-            let pair = Pair::decode(encoded).map_err(io::Error::other)?;
-            let is_last = *position < *end && filter(&pair.key) && survivors.is_last(&pair.key, false);
-            match is_last && position.len() == POSITION {
-                true => self.add_encoded(&pair, encoded).map_err(io::Error::other),
-                false => Ok(()),
-            }
-        };
-        let walked = File::open(database).and_then(|file| bolt::walk_back(&file, b"key", &mut visit));
-        walked.map_err(|error| failure("read", database, &error))
+        walk_state(database, revision, filter, |pair, encoded| self.add_encoded(&pair, encoded))
     }
 
     async fn add_prefix_file(
@@ -307,4 +296,25 @@ impl Extract {
         }
         Ok(equal)
     }
+}
+
+/// Visits the last version up to `revision` of each key that was not deleted by then, also as it is encoded.
+pub(super) fn walk_state(
+    database: &Path,
+    revision: i64,
+    filter: Filter<'_>,
+    mut visit: impl FnMut(Pair, &[u8]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (mut survivors, end) = (Survivors::default(), position(revision.cast_unsigned() + 1, 0));
+    let mut step = |position: &[u8], encoded: &[u8]| {
+        let pair = Pair::decode(encoded).map_err(io::Error::other)?;
+        let is_last = *position < *end && filter(&pair.key) && survivors.is_last(&pair.key, false);
+        if is_last && position.len() == POSITION {
+            visit(pair, encoded).map_err(io::Error::other)
+        } else {
+            Ok(())
+        }
+    };
+    let walked = File::open(database).and_then(|file| bolt::walk_back(&file, b"key", &mut step));
+    walked.map_err(|error| failure("read", database, &error))
 }

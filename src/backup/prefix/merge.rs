@@ -44,7 +44,8 @@ pub(super) struct Count {
 }
 
 impl<'a> Merge<'a> {
-    /// Makes the keys what they are in `source`. Unless it `replaces`, it only brings back absent keys.
+    /// Makes the keys what they are in `source`. Unless it `replaces`, it only brings back absent keys. A key that was
+    /// written after the revision `begun` is left alone.
     ///
     /// # Errors
     /// If the source or the cluster cannot be read.
@@ -52,9 +53,9 @@ impl<'a> Merge<'a> {
         request: &'a Request,
         etcd: &Keys,
         source: Source<'_>,
+        begun: i64,
         replaces: bool,
     ) -> Result<Self, Failure> {
-        let begun = etcd.revision().await.map_err(etcd_failure)?;
         let cluster = Cluster::read(request, etcd, Start { begun, existing: None }, replaces).await?;
         if cluster.hidden_until.is_some() {
             return Err(Failure::Transient(

@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 use super::{extract::derive_lease, receipt::refuse_copy};
 use crate::{
     failure::{Failure, etcd_failure},
-    object::RECORDS,
+    selection::RECORDS,
 };
 
 /// Transactions in flight side by side. Stored progress depends on this number.
 pub(super) const LANES: usize = 128;
 
 /// Seconds for which a record outlasts the expiry of its request. No attempt begins anew after that expiry.
-const LIFETIME: i64 = 24 * 3_600;
+pub(super) const LIFETIME: i64 = 24 * 3_600;
 
 /// The arithmetic of [`Changes`].
 pub(super) trait Tally {

@@ -9,7 +9,7 @@ use super::{
     attempt::{Restore, describe},
     merge::Merge,
     receipt::{Holder, Receipt, refuse_copy},
-    record::{Record, Stage},
+    record::{LIFETIME, Record, Stage},
     request::Request,
     undo::Undo,
 };
@@ -19,6 +19,7 @@ use crate::{
 };
 
 const EXPIRED: &str = "the restore has expired and never acts";
+const OVERTAKEN: &str = "the cluster was restored in place or recovered after this restore was requested. The restore has not changed the new data. If you still want it, create another EtcdPrefixRestore";
 
 /// Restores the keys, unless the record or the receipt says that this is done.
 pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> Result<Artifact, Error> {
@@ -30,6 +31,7 @@ pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> R
         data_replaced,
         keeps_record,
         source,
+        cluster_id,
         revision,
         undo,
         scratch,
@@ -72,7 +74,16 @@ pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> R
     let is_late = patience.is_some_and(|seconds| seconds <= 0);
     let expired = |message: String| Err(Error { cause: Cause::Expired, message });
     let etcd = restore.connect().await?;
+    let own = etcd.status.cluster_id;
+    if let Some(other) = cluster_id.filter(|id| id.parse().ok() != Some(own)) {
+        let why = format!(
+            "the request is for the revisions of cluster {other}, and this is cluster {own}. Nothing was changed"
+        );
+        return Err(Failure::Permanent(why).into());
+    }
+    let is_overtaken = created < data_replaced && data_replaced <= now;
     match undo {
+        Some(_) if is_overtaken => return Err(Failure::Permanent(OVERTAKEN.to_owned()).into()),
         Some(_) if is_late => {
             return expired(format!("{EXPIRED}. If you still want it, create another EtcdPrefixRestore"));
         }
@@ -91,12 +102,15 @@ pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> R
             Holder::None => {}
         }
     }
-    let is_overtaken = created < data_replaced && data_replaced <= now;
     let artifact = match &record.stage {
         Stage::Done(artifact) => Ok(Artifact::clone(artifact)),
         Stage::Superseded => Err(Failure::Permanent(format!(
             "another EtcdPrefixRestore has taken over keys under {stem}, so this one was left unfinished"
         ))),
+        // The record of an earlier attempt may have expired.
+        Stage::New if patience.is_some_and(|seconds| seconds <= -LIFETIME) => {
+            return expired(unfinished(EXPIRED));
+        }
         Stage::New | Stage::Begun(_) if is_late => {
             return expired(format!(
                 "{EXPIRED}, because it could not begin in time. Nothing was changed. If you still want it, create another EtcdPrefixRestore"
@@ -104,9 +118,9 @@ pub(crate) async fn restore(task: RestorePrefix, environment: &Environment) -> R
         }
         Stage::Clearing if is_late => return expired(unfinished(EXPIRED)),
         // An earlier attempt's record may have gone with the former data, and with it the revision after which writes are kept.
-        Stage::New if is_overtaken && restore.acts_on_live_keys() => Err(Failure::Permanent(
-            "the cluster was restored in place or recovered after this restore was requested. The restore has not changed the new data. If you still want it, create another EtcdPrefixRestore".to_owned(),
-        )),
+        Stage::New if is_overtaken && restore.acts_on_live_keys() => {
+            Err(Failure::Permanent(OVERTAKEN.to_owned()))
+        }
         _ => restore.run(&etcd, &mut record).await.map_err(|failure| match failure {
             Failure::Transient(_) => failure,
             _ if record.is_unclaimed() => unchanged(failure),

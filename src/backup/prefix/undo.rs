@@ -5,13 +5,16 @@
 
 use std::collections::HashMap;
 
-use etcd_operator_core::kinds::windows::Target;
+use etcd_operator_core::{
+    etcd::{EtcdFailure, Refusal},
+    kinds::windows::Target,
+};
 use etcd_operator_etcd::Keys;
 use futures::{StreamExt as _, stream};
 
 use super::{
     cluster::{Cluster, Known},
-    extract::{Extract, Slot, Source},
+    extract::{Extract, Slot, Source, walk_state},
     request::Request,
 };
 use crate::{
@@ -96,6 +99,13 @@ impl Undo {
         });
         read.await?;
         let Tracer { traces, mut extract, mut cluster, .. } = tracer;
+        if traces.values().all(|trace| trace.wanted.is_none()) {
+            let writes = if self.only_deletes { "deletion" } else { "write" };
+            return Err(Failure::Permanent(format!(
+                "no {writes} in {} matches. A pattern must match the whole key, so write /app/** for the prefix /app/",
+                self.revisions
+            )));
+        }
         let mut unread = HashMap::new();
         for (key, Trace { wanted, was_deleted, is_overtaken, live, .. }) in traces {
             match wanted {
@@ -120,15 +130,7 @@ impl Undo {
                     .add_source(source, &request.selection, &|key| unread.contains_key(key), &file)
                     .await?;
             }
-            _ => {
-                let read = |(key, was_deleted): (Vec<u8>, bool)| {
-                    read_earlier(etcd, key, before, was_deleted.then_some(retained.oldest))
-                };
-                let mut pairs = stream::iter(unread).map(read).buffer_unordered(READS);
-                while let Some(pair) = pairs.next().await {
-                    pair?.iter().try_for_each(|pair| extract.add(pair))?;
-                }
-            }
+            _ => add_retained(&mut extract, (etcd, retained), &unread, before).await?,
         }
         extract.flush()?;
         cluster.flush()?;
@@ -155,7 +157,7 @@ impl Undo {
             }
             None => Err(Failure::Permanent(format!(
                 "etcd has compacted its history up to revision {}, so only later writes can be taken back. To bring keys back \
-                 from a snapshot, use kubectl etcd restore with --match and --only-missing",
+                 from a snapshot, restore them with --match and --only-missing",
                 retained.oldest
             ))),
         }
@@ -164,27 +166,53 @@ impl Undo {
 
 fn refuse_gap(gap: &Gap, before: i64) -> Failure {
     Failure::Permanent(format!(
-        "{}, so it is not known which keys were written since. To bring back absent keys anyway, use kubectl etcd restore \
+        "{}, so it is not known which keys were written since. To bring back absent keys anyway, restore them \
          with --at {before}, --match and --only-missing",
         gap.why
     ))
 }
 
-/// The key at revision `at`. With `oldest`, a Kubernetes object is taken from before its mark, or Kubernetes would delete it again.
-async fn read_earlier(
-    etcd: &Keys,
-    key: Vec<u8>,
-    at: i64,
-    oldest: Option<i64>,
-) -> Result<Option<Pair>, Failure> {
-    let mut found = etcd.get_at(&key, at).await.map_err(etcd_failure)?;
-    while let Some(marked) =
-        found.as_ref().filter(|entry| is_terminating(&entry.value) && entry.revision > entry.created)
-        && oldest.is_some_and(|oldest| marked.revision > oldest)
-    {
-        found = etcd.get_at(&key, marked.revision - 1).await.map_err(etcd_failure)?;
+/// Adds the `keys` as they were at the revision `before`. Each says whether its deletion is taken back.
+async fn add_retained(
+    extract: &mut Extract,
+    (etcd, retained): (&Keys, &Retained<'_>),
+    keys: &HashMap<Vec<u8>, bool>,
+    before: i64,
+) -> Result<(), Failure> {
+    let mut marked = Vec::new();
+    let mut add = |pair: Pair| match is_terminating(&pair.value) && keys.get(&*pair.key) == Some(&true) {
+        true => {
+            marked.push(pair);
+            Ok(())
+        }
+        false => extract.add(&pair),
+    };
+    // etcd may have compacted that revision during the download.
+    if let Some(snapshot) = retained.snapshot() {
+        walk_state(&snapshot.path, before, &|key| keys.contains_key(key), |pair, _| add(pair))?;
+    } else {
+        let mut entries =
+            stream::iter(keys.keys()).map(|key| etcd.get_at(key, before)).buffer_unordered(READS);
+        while let Some(entry) = entries.next().await {
+            entry.map_err(etcd_failure)?.map(Pair::from).into_iter().try_for_each(&mut add)?;
+        }
     }
-    Ok(found.map(Pair::from))
+    for pair in marked {
+        extract.add(&read_unmarked(etcd, pair).await?)?;
+    }
+    Ok(())
+}
+
+/// A Kubernetes object from before its mark, or Kubernetes would delete it again. If that is compacted, the earliest version.
+async fn read_unmarked(etcd: &Keys, mut pair: Pair) -> Result<Pair, Failure> {
+    while is_terminating(&pair.value) && pair.revision > pair.created {
+        match etcd.get_at(&pair.key, pair.revision - 1).await {
+            Ok(Some(earlier)) => pair = earlier.into(),
+            Ok(None) | Err(EtcdFailure::Refused(Refusal::Compacted)) => break,
+            Err(failure) => return Err(etcd_failure(failure)),
+        }
+    }
+    Ok(pair)
 }
 
 impl Tracer<'_> {

@@ -37,6 +37,9 @@ pub struct EtcdArgs {
     /// Password of that user
     #[arg(long)]
     pub password: Option<String>,
+    /// Has no effect, so that etcdctl's flags can be pasted. Each request times out after 10 s
+    #[arg(long, value_name = "DURATION", visible_aliases = ["dial-timeout", "keepalive-time", "keepalive-timeout"])]
+    pub command_timeout: Vec<String>,
 }
 
 /// Without the password.
@@ -86,7 +89,7 @@ pub struct UndoArgs {
     /// Take back only the deletions in these revisions
     #[arg(long)]
     pub deletes: bool,
-    /// Also write values that a Kubernetes API server has encrypted with a key that it no longer writes with
+    /// Also write values that a Kubernetes API server has encrypted with a key that no live object of their kind has
     #[arg(long)]
     pub allow_old_encryption_key: bool,
     /// If etcd has compacted the revisions, use the continuous backup of this EtcdSnapshotSchedule

@@ -29,7 +29,7 @@ pub struct RestoreArgs {
     /// The private keys for --from.
     #[command(flatten)]
     pub keys: KeyArgs,
-    /// With --prefix or --match: also write values that a Kubernetes API server has encrypted with a key that it no longer writes with
+    /// With --prefix or --match: also write values that a Kubernetes API server has encrypted with a key that no live object of their kind has
     #[arg(long, conflicts_with_all = ["in_place", "into"])]
     pub allow_old_encryption_key: bool,
     /// With --prefix or --match: only bring back keys that are absent

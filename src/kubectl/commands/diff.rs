@@ -82,8 +82,14 @@ async fn read_file(
 
 /// The object and its last writer, and the lines that differ.
 fn compare(before: Option<Described>, now: Option<Described>) -> String {
+    let is_writer_known =
+        before.as_ref().zip(now.as_ref()).is_none_or(|(before, now)| before.entry != now.entry);
     let title = now.as_ref().or(before.as_ref()).and_then(|last| {
-        let writer = last.writer.as_ref().map(|writer| format!(", last written by {writer}"));
+        let writer = last
+            .writer
+            .as_ref()
+            .filter(|_| is_writer_known)
+            .map(|writer| format!(", last written by {writer}"));
         Some(format!("  {}{}\n", last.object.as_ref()?, writer.unwrap_or_default()))
     });
     let [before, now] = [before, now].map(|value| value.unwrap_or_default().text);

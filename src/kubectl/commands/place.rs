@@ -27,6 +27,8 @@ use crate::{
     progress,
 };
 
+const EXTENSIONS: [&str; 7] = [".db", ".snapshot", ".zip", ".tar", ".gz", ".zst", ".age"];
+
 pub(super) enum Place<'a> {
     Cluster(Box<Managed<'a>>),
     Etcd(Box<Etcdctl>),
@@ -46,6 +48,8 @@ pub(super) struct Managed<'a> {
 /// A connection, with what its members accept.
 pub(super) struct Connected {
     pub(super) etcd: Keys,
+    /// Its revision when the connection was made.
+    pub(super) revision: i64,
     pub(super) limits: Limits,
     /// Whether no operator compacts its history near the quota.
     pub(super) keeps_history: bool,
@@ -58,10 +62,19 @@ pub(super) fn is_file(text: &str) -> bool {
     let is_binary = |head: &[u8]| {
         head.contains(&0) || str::from_utf8(head).is_err_and(|error| error.error_len().is_some())
     };
-    Path::new(text).is_file()
-        && (!folder::may_be_cluster(text)
-            || (File::open(text).and_then(|file| file.take(4_096).read_to_end(&mut head)).is_ok()
-                && is_binary(&head)))
+    match folder::may_be_cluster(text) {
+        true => {
+            File::open(text).and_then(|file| file.take(4_096).read_to_end(&mut head)).is_ok()
+                && is_binary(&head)
+        }
+        // A mistyped path must not pass for a prefix of keys.
+        false => {
+            Path::new(text).is_file()
+                || (!text.contains("://")
+                    && !Path::new(text).is_dir()
+                    && EXTENSIONS.iter().any(|end| text.ends_with(end)))
+        }
+    }
 }
 
 /// Opens a snapshot file. A packed one is unpacked into `scratch`.
@@ -152,14 +165,20 @@ impl<'a> Place<'a> {
         }
         match argument {
             Some(name) if of.is_some() || !folder::may_be_cluster(name) => Ok(Self::Folder(name.to_owned())),
+            Some(name) if Etcdctl::find(etcd).is_some() => {
+                let found = async { Self::find_cluster(session.open().await?, argument).await }.await;
+                if !matches!(&found, Ok(Self::Cluster(managed)) if managed.cluster.is_some()) {
+                    Screen::print_note(&format!(
+                        "{name} is taken for an EtcdCluster. For keys in the etcd of the ETCDCTL_* variables, use --match"
+                    ));
+                }
+                found
+            }
             _ => Self::find_cluster(session.open().await?, argument).await,
         }
     }
 
-    pub(super) async fn find_cluster(
-        kubernetes: &'a Kubernetes,
-        argument: Option<&str>,
-    ) -> Result<Self, Failure> {
+    async fn find_cluster(kubernetes: &'a Kubernetes, argument: Option<&str>) -> Result<Self, Failure> {
         let (namespace, name, cluster) = kubernetes.cluster_or_name(argument).await?;
         Ok(Self::Cluster(Box::new(Managed { kubernetes, namespace, name, cluster })))
     }
@@ -196,7 +215,13 @@ impl<'a> Place<'a> {
                 let database = etcd.quota().await?.or(assumed).unwrap_or(u64::MAX);
                 // etcd itself refuses a request that is too large.
                 let limits = Limits { database, request: usize::MAX, operations: usize::MAX };
-                Ok(Connected { etcd, limits, keeps_history: true, has_tls: found.has_only_tls() })
+                Ok(Connected {
+                    revision: etcd.revision().await?,
+                    etcd,
+                    limits,
+                    keeps_history: true,
+                    has_tls: found.has_only_tls(),
+                })
             }
             Self::File(_) | Self::Folder(_) => Err(Failure::refused(format!(
                 "{} is no running etcd. To bring keys back from a snapshot file, run kubectl etcd restore with --from and --match",
@@ -209,6 +234,10 @@ impl<'a> Place<'a> {
 impl Managed<'_> {
     pub(super) fn qualified_name(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        self.cluster.as_ref()?.status.as_ref()?.cluster_id.clone()
     }
 
     /// Fails if it is deleted.
@@ -224,7 +253,7 @@ impl Managed<'_> {
         let Selection { members, connection, .. } =
             Selection::connect(self.kubernetes, cluster.clone()).await?;
         let etcd = connection.open_keys().await?;
-        let own = cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref()?.parse().ok());
+        let own = self.cluster_id().and_then(|id| id.parse().ok());
         if own.is_some_and(|own| etcd.status.cluster_id != own) {
             return Err(Failure::refused(format!(
                 "the Pods of {0} serve other data than it has recorded. Run kubectl etcd doctor {0}",
@@ -235,6 +264,7 @@ impl Managed<'_> {
         let etcd_operator_task::Limits { database, request, operations } = find_limits(&cluster, &members);
         let keeps_history = cluster.spec.options.as_ref().is_some_and(EtcdOptions::never_compacts);
         Ok(Connected {
+            revision: etcd.revision().await?,
             etcd,
             limits: Limits { database, request, operations },
             keeps_history,

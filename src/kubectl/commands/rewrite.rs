@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 
 pub(super) use self::pod::Pods;
 use super::{
-    place::{Connected, Place},
+    handover,
+    place::{Connected, Managed, Place},
     plan::{Plan, lay_out, print_manifest},
 };
 use crate::{
@@ -26,6 +27,8 @@ use crate::{
     output::Screen,
     progress,
 };
+
+pub(super) const UNREACHED: &str = "This machine does not reach etcd, so a Pod does the work";
 
 /// One command that writes earlier values of keys.
 pub(super) struct Rewrite<'a> {
@@ -96,6 +99,33 @@ impl Rewrite<'_> {
             ))
         })?;
         let done = convert_changes(changes, named);
+        self.report(&done, outcome, screen)?;
+        self.print_undo(&done, outcome, screen)
+    }
+
+    /// Has a Pod write the keys.
+    pub(super) async fn run_in_pod(
+        mut self,
+        managed: &Managed<'_>,
+        outcome: &mut Value,
+        screen: &mut Screen<'_>,
+    ) -> Result<(), Failure> {
+        let (kubernetes, cluster) = (managed.kubernetes, &managed.require().await?);
+        handover::check_operator(kubernetes).await?;
+        let pods = Pods { kubernetes, cluster, timeout: self.wait.limit.timeout };
+        let counted = match &self.spec {
+            // An undo needs no revision from a preview, so the backup is read only once.
+            Some(spec) if spec.undo.is_none() || !self.yes || self.dry_run => {
+                Some(pods.preview(spec, screen).await?)
+            }
+            _ => None,
+        };
+        if !self.confirm(counted.as_ref(), outcome, screen).await? {
+            return Ok(());
+        }
+        let Some(done) = pods.write(self.spec.take().unwrap_or_default(), outcome, screen).await? else {
+            return Ok(());
+        };
         self.report(&done, outcome, screen)?;
         self.print_undo(&done, outcome, screen)
     }

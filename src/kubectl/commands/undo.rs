@@ -11,10 +11,9 @@ use kube::ResourceExt as _;
 use serde_json::Value;
 
 use super::{
-    handover,
     place::{Managed, Place, backup::repeat_flags},
     restore::ENCRYPTED,
-    rewrite::{Pods, Rewrite},
+    rewrite::{Rewrite, UNREACHED},
 };
 use crate::{
     args::keys::UndoArgs, backups::Backups, connect::Session, failure::Failure, interrupt::Scratch,
@@ -39,8 +38,8 @@ pub(super) async fn run(
     };
     let is_compacted = retained.as_ref().is_none_or(|it| it.oldest > (revisions.first() - 1).max(1));
     if let Some((managed, spec)) = managed.zip(rewrite.spec.as_mut()) {
-        // A manifest may be applied after a compaction.
-        if is_compacted || args.dry_run {
+        // A Pod may start after a compaction.
+        if is_compacted || args.dry_run || args.wait.limit.timeout.is_zero() {
             spec.source = find_backup(managed, args)
                 .await
                 .or_else(|why| if is_compacted && retained.is_some() { Err(why) } else { Ok(None) })?;
@@ -49,12 +48,9 @@ pub(super) async fn run(
         if needs_pod || (args.wait.limit.timeout.is_zero() && !args.dry_run) {
             if let Err(why) = &connected {
                 managed.require().await?;
-                Screen::print_note(&format!(
-                    "This machine does not reach etcd, so a Pod does the work: {why}"
-                ));
+                Screen::print_note(&format!("{UNREACHED}: {why}"));
             }
-            let spec = spec.clone();
-            return run_in_pod(rewrite, managed, spec, outcome, screen).await;
+            return rewrite.run_in_pod(managed, outcome, screen).await;
         }
     }
     let (Ok(connected), Some(retained)) = (&connected, &retained) else {
@@ -73,6 +69,7 @@ fn describe<'a>(place: &'a Place<'a>, managed: Option<&Managed<'_>>, args: &'a U
     let noun = if revisions.first() == revisions.last() { "revision" } else { "revisions" };
     let spec = managed.map(|managed| EtcdPrefixRestoreSpec {
         cluster_ref: LocalObjectReference { name: managed.name.clone() },
+        cluster_id: managed.cluster_id(),
         undo: Some(UndoSpec { revisions: revisions.to_string(), deletes: args.deletes }),
         patterns: patterns.clone(),
         allow_old_encryption_key: args.allow_old_encryption_key,
@@ -115,25 +112,4 @@ async fn find_backup(managed: &Managed<'_>, args: &UndoArgs) -> Result<Option<Re
     }
     let target = Some(RestoreTarget { latest: true, ..RestoreTarget::default() });
     Ok(Some(RestoreSource { location, target, ..RestoreSource::default() }))
-}
-
-async fn run_in_pod(
-    mut rewrite: Rewrite<'_>,
-    managed: &Managed<'_>,
-    spec: EtcdPrefixRestoreSpec,
-    outcome: &mut Value,
-    screen: &mut Screen<'_>,
-) -> Result<(), Failure> {
-    let (kubernetes, cluster) = (managed.kubernetes, &managed.require().await?);
-    handover::check_operator(kubernetes).await?;
-    let pods = Pods { kubernetes, cluster, timeout: rewrite.wait.limit.timeout };
-    // Without a question, the backup is read only once.
-    let counted =
-        if rewrite.yes && !rewrite.dry_run { None } else { Some(pods.preview(&spec, screen).await?) };
-    if !rewrite.confirm(counted.as_ref(), outcome, screen).await? {
-        return Ok(());
-    }
-    let Some(done) = pods.write(spec, outcome, screen).await? else { return Ok(()) };
-    rewrite.report(&done, outcome, screen)?;
-    rewrite.print_undo(&done, outcome, screen)
 }

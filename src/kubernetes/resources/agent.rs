@@ -159,6 +159,7 @@ pub fn prefix_restore_pod(
         // See `fit_prefix_restore_pod`.
         keeps_record: false,
         source: restore.spec.source.as_ref().map(|source| inputs.source(source, tls)),
+        cluster_id: restore.spec.cluster_id.clone(),
         revision: restore.spec.revision,
         undo: (restore.spec.undo.clone())
             .map(|UndoSpec { revisions, deletes }| task::Undo { revisions, only_deletes: deletes }),

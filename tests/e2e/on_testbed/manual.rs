@@ -54,7 +54,9 @@ async fn follow(scene: &Scene, script: &str, values: &[(&str, &str)]) {
     // A person would confirm, and end a watch.
     let unattended = |line: &str| match line.split(" #").next().unwrap() {
         line if line.contains("--watch") => format!("timeout 3 {line} || [ $? = 124 ]"),
-        line if ["etcd restore ", "etcd recover ", "etcd undo "].iter().any(|asks| line.contains(asks)) => format!("{line} --yes"),
+        line if ["etcd restore ", "etcd recover ", "etcd undo "].iter().any(|asks| line.contains(asks)) => {
+            format!("{line} --yes")
+        }
         line => line.to_owned(),
     };
     let script = Vec::from_iter(script.lines().map(unattended)).join("\n");

@@ -52,23 +52,26 @@
   spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c}, target: {}}}
   refused: exactly one of latest
 - case: an undo
-  spec: {clusterRef: {name: db}, undo: {revisions: "8125-8127,8130", deletes: true}, match: ["/a/*"]}
+  spec: {clusterRef: {name: db}, clusterID: ab, undo: {revisions: "8125-8127,8130", deletes: true}, match: ["/a/*"]}
 - case: an undo with a backup
-  spec: {clusterRef: {name: db}, undo: {revisions: "7"}, source: {pvc: {claimName: c}, target: {latest: true}}}
+  spec: {clusterRef: {name: db}, clusterID: ab, undo: {revisions: "7"}, source: {pvc: {claimName: c}, target: {latest: true}}}
 - case: an undo from a file
-  spec: {clusterRef: {name: db}, undo: {revisions: "7"}, source: {pvc: {claimName: c, subPath: a.db}}}
+  spec: {clusterRef: {name: db}, clusterID: ab, undo: {revisions: "7"}, source: {pvc: {claimName: c, subPath: a.db}}}
   refused: folder of the continuous backup
 - case: an undo that replaces
-  spec: {clusterRef: {name: db}, undo: {revisions: "7"}, existingKeys: Replace}
+  spec: {clusterRef: {name: db}, clusterID: ab, undo: {revisions: "7"}, existingKeys: Replace}
   refused: Remove existingKeys
 - case: an undo of a time
-  spec: {clusterRef: {name: db}, undo: {revisions: 10m}}
+  spec: {clusterRef: {name: db}, clusterID: ab, undo: {revisions: 10m}}
   refused: revisions
 - case: a revision of etcd, for a pattern
-  spec: {clusterRef: {name: db}, revision: 7, match: ["/a/**"], existingKeys: Keep}
+  spec: {clusterRef: {name: db}, clusterID: ab, revision: 7, match: ["/a/**"], existingKeys: Keep}
 - case: a revision and a source
-  spec: {clusterRef: {name: db}, revision: 7, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
+  spec: {clusterRef: {name: db}, clusterID: ab, revision: 7, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
   refused: set one of
 - case: neither a revision nor a source
   spec: {clusterRef: {name: db}, prefix: /a/}
   refused: set one of
+- case: revisions of no known cluster
+  spec: {clusterRef: {name: db}, undo: {revisions: "7"}}
+  refused: need clusterID

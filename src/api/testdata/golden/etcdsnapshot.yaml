@@ -28,7 +28,8 @@ status:
     etcdVersion: 3.6.16
     clusterID: 00000000000000ab
     corruptAlarm: true
-    changes: {returned: 1, changed: 2, deleted: 3, unchanged: 4, writtenMeanwhile: 5, leaseEnded: 6, terminating: 7, revisionBefore: 8}
+    changes: {returned: 1, changed: 2, deleted: 3, unchanged: 4, writtenMeanwhile: 5, leaseEnded: 6, terminating: 7, revisionBefore: 8,
+      keys: [/a/1], leftAlone: [/a/2], revisions: 9-12, match: [/a/*]}
     verifiedAt: "2026-01-01T00:02:00Z"
     checkedAt: "2026-01-01T01:01:00Z"
     missingSince: "2026-01-01T02:01:00Z"

@@ -10,16 +10,21 @@ use crate::history::{
 
 /// The longest pause within a run: a time, or without one a number of revisions.
 const IN_RUN: (Duration, i64) = (Duration::from_secs(3), 100);
-/// The same between the runs of a burst.
-const IN_BURST: (Duration, i64) = (Duration::from_secs(3), 20);
+/// The same between the runs of a burst: in one Kubernetes namespace, and in folders beside each other.
+const IN_NAMESPACE: (Duration, i64) = (Duration::from_secs(3), 20);
+const IN_NEIGHBOURS: (Duration, i64) = (Duration::from_secs(3), 5);
 /// A run that has this many deletions is under way. What begins meanwhile has another cause.
 const UNDER_WAY: u64 = 3;
+/// The most bursts that outlast a window.
+const MOST_CARRIED: usize = 100;
 /// Kubernetes deletes the keys in these folders all the time.
 const EXPIRING: [&[u8]; 3] = [b"events", b"leases", b"masterleases"];
 
 /// A run, or a burst.
 struct Run {
     group: Group,
+    /// The folder of its last run.
+    folder: Vec<u8>,
     /// Its first folder, such as `/app/`, and the number of interruptions there before it.
     area: (Vec<u8>, u64),
     /// The revision from which it was under way.
@@ -66,8 +71,8 @@ impl Bursts {
             }
             None => {
                 self.open.insert(folder(&group.prefix).to_vec(), self.runs.len());
-                let is_routine = is_expiring(&group.prefix);
-                self.runs.push(Run { group, area, under_way: None, has_creation: false, is_routine });
+                let (is_routine, folder) = (is_expiring(&group.prefix), folder(&group.prefix).to_vec());
+                self.runs.push(Run { group, folder, area, under_way: None, has_creation: false, is_routine });
             }
         }
     }
@@ -92,13 +97,13 @@ impl Bursts {
         self.open.clear();
         let (mut runs, mut bursts) = (std::mem::take(&mut self.runs), Vec::<Run>::new());
         runs.sort_by(|a, b| {
-            (a.is_routine, &a.area, a.group.began).cmp(&(b.is_routine, &b.area, b.group.began))
+            (a.is_routine, &a.area, a.group.from).cmp(&(b.is_routine, &b.area, b.group.from))
         });
         for run in runs {
             match bursts.last_mut().filter(|burst| burst.continues_with(&run)) {
                 Some(burst) => {
                     if run.group.to > burst.group.to {
-                        burst.under_way = run.under_way;
+                        (burst.under_way, burst.folder) = (run.under_way, run.folder);
                     }
                     burst.group.add(&run.group);
                 }
@@ -106,8 +111,8 @@ impl Bursts {
             }
         }
         let goes_on =
-            |burst: &Run| !burst.is_routine && at.is_some_and(|at| burst.group.to.is_near(at, IN_BURST));
-        self.runs = bursts.extract_if(.., |burst| goes_on(burst)).take(IN_RUN.1 as usize).collect();
+            |burst: &Run| !burst.is_routine && at.is_some_and(|at| burst.group.to.is_near(at, IN_NAMESPACE));
+        self.runs = bursts.extract_if(.., |burst| goes_on(burst)).take(MOST_CARRIED).collect();
         self.interruptions.retain(|area, _| self.runs.iter().any(|run| run.area.0 == *area));
         bursts.into_iter().map(|burst| burst.group).collect()
     }
@@ -115,13 +120,20 @@ impl Bursts {
 
 impl Run {
     fn continues_with(&self, next: &Self) -> bool {
-        let began = next.group.began;
-        let is_beside =
-            self.under_way.is_some_and(|since| (since..self.group.to.revision).contains(&began.revision));
-        !self.is_routine
-            && !next.is_routine
-            && self.area == next.area
-            && !is_beside
-            && self.group.to.is_near(began, IN_BURST)
+        let (from, to) = (next.group.from, self.group.to);
+        let ((parent, name), (next_parent, next_name)) =
+            (split_folder(&self.folder), split_folder(&next.folder));
+        // Under an API server's prefix, folders beside each other are different namespaces.
+        let is_neighbour = self.area.0 != b"/registry/"
+            && (next.folder.starts_with(parent) || self.folder.starts_with(next_parent));
+        let is_close = (name == next_name && to.is_near(from, IN_NAMESPACE))
+            || (is_neighbour && to.is_near(from, IN_NEIGHBOURS));
+        let is_beside = self.under_way.is_some_and(|since| (since..to.revision).contains(&from.revision));
+        !self.is_routine && !next.is_routine && self.area == next.area && is_close && !is_beside
     }
+}
+
+/// The folder above a folder, and the name of the folder in it.
+fn split_folder(path: &[u8]) -> (&[u8], &[u8]) {
+    path.split_at(folder(&path[..path.len().saturating_sub(1)]).len())
 }

@@ -11,6 +11,9 @@ use crate::{
     selection::to_pattern,
 };
 
+/// The most ranges that an undo lists.
+const MOST_RANGES: usize = 100;
+
 /// What the writes of a [`Group`] are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
@@ -44,6 +47,8 @@ pub struct Group {
     pub(super) shares_revision: bool,
     /// The places of its first and last deletion among all deletions.
     numbers: (u64, u64),
+    /// The revisions of its deletions and their marks. None if they are too many.
+    revisions: Option<RevisionSet>,
     scopes: Scopes,
 }
 
@@ -82,6 +87,9 @@ impl Group {
             began: write.began,
             shares_revision: false,
             numbers: (number, number),
+            revisions: Some(
+                [write.began, write.at].map(|at| at.revision..=at.revision).into_iter().collect(),
+            ),
             scopes,
         }
     }
@@ -102,6 +110,8 @@ impl Group {
             (self.from.min(other.from), self.to.max(other.to), self.began.min(other.began));
         self.numbers = (self.numbers.0.min(other.numbers.0), self.numbers.1.max(other.numbers.1));
         self.count += other.count;
+        let both = self.revisions.take().zip(other.revisions.as_ref()).map(|(own, other)| own.join(other));
+        self.revisions = both.filter(|both| both.count_ranges() <= MOST_RANGES);
         self.shares_revision |= other.shares_revision;
         self.scopes.add_all(&other.scopes);
     }
@@ -124,17 +134,15 @@ impl Group {
 
     /// None for the puts of several revisions, which are seldom one accident.
     pub fn undo(&self) -> Option<Undo> {
-        let revisions = RevisionSet::from_iter([self.began.revision..=self.to.revision]);
-        let is_unmarked = self.began == self.from;
-        let span = (self.to.revision - self.from.revision + 1).unsigned_abs();
-        let (only_deletes, needs_patterns) = match self.change {
-            Change::Put if span > 1 => return None,
-            Change::Put | Change::Namespace { .. } => (false, true),
-            Change::Delete => {
-                let has_every_revision = is_unmarked && !self.shares_revision && self.count >= span;
-                let has_every_deletion = is_unmarked && self.numbers.1 - self.numbers.0 < self.count;
-                (!has_every_revision, !has_every_deletion || self.shares_revision)
-            }
+        let span = RevisionSet::from_iter([self.began.revision..=self.to.revision]);
+        let has_every_deletion = self.began == self.from && self.numbers.1 - self.numbers.0 < self.count;
+        let (revisions, only_deletes, needs_patterns) = match (self.change, &self.revisions) {
+            (Change::Put, _) if self.from != self.to => return None,
+            (Change::Put | Change::Namespace { .. }, _) => (span, false, true),
+            (Change::Delete, Some(own)) if self.shares_revision => (own.clone(), true, true),
+            // A range is shorter than a list.
+            (Change::Delete, Some(own)) if *own == span || !has_every_deletion => (own.clone(), false, false),
+            (Change::Delete, _) => (span, true, !has_every_deletion),
         };
         Some(Undo {
             revisions,

@@ -74,8 +74,23 @@ fn routine_deletions_are_not_swept_into_a_burst() {
                 .chain(accident)
         };
         let rows = list_deletions((0..20).flat_map(step));
-        assert_eq!(rows[1..], ["10 deleted /app/users/: 13-40 --deletes /app/users/*"], "{rows:?}");
+        assert_eq!(rows[1..], ["10 deleted /app/users/: 13,16,19,22,25,28,31,34,37,40"], "{rows:?}");
     }
+}
+
+#[test]
+fn neither_a_mark_nor_a_quiet_cluster_joins_the_deletions_of_two_namespaces() {
+    let lines = [
+        "- mark /registry/pvcs/shop/a",
+        "- delete /registry/secrets/bank/leaked",
+        "- delete /registry/secrets/shop/a",
+        "- delete /registry/services/specs/shop/a",
+        "- delete /registry/pvcs/shop/a",
+    ];
+    assert_eq!(
+        list_deletions(lines),
+        ["1 deleted /registry/secrets/bank/leaked: 2", "3 deleted /registry/: 1,3-5"]
+    );
 }
 
 #[test]
@@ -100,10 +115,7 @@ fn each_of_two_namespaces_has_one_row_from_its_mark_on() {
 
 #[test]
 fn the_undo_of_a_marked_object_begins_at_the_mark() {
-    assert_eq!(
-        list_deletions(["0 mark /a/1", "0 put /a/2", "70 delete /a/1"]),
-        ["1 deleted /a/1: 1-3 --deletes /a/1"]
-    );
+    assert_eq!(list_deletions(["0 mark /a/1", "0 put /a/2", "70 delete /a/1"]), ["1 deleted /a/1: 1,3"]);
 }
 
 #[test]

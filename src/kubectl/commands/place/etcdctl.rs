@@ -14,7 +14,7 @@ use crate::{args::keys::EtcdArgs, connect::quote, failure::Failure, progress};
 pub(in crate::commands) struct Etcdctl {
     /// The flags, with the variables where a flag is absent.
     all: EtcdArgs,
-    /// The flags for a printed command, each after a space. They never have the password.
+    /// The flags for a printed command, each after a space. They have the variables too, but never the password.
     pub(super) flags: String,
 }
 
@@ -50,15 +50,16 @@ impl Etcdctl {
                 .or(variable("INSECURE_SKIP_TLS_VERIFY").map(is_true)),
             user: given.user.clone().or_else(|| variable("USER")),
             password: given.password.clone().or_else(|| variable("PASSWORD")),
+            ..EtcdArgs::default()
         };
         let show = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let flags = [
-            ("endpoints", Some(given.endpoints.join(",")).filter(|all| !all.is_empty())),
-            ("cacert", show(&given.cacert)),
-            ("cert", show(&given.cert)),
-            ("key", show(&given.key)),
-            ("insecure-skip-tls-verify", given.insecure_skip_tls_verify.map(|is_set| is_set.to_string())),
-            ("user", given.user.as_ref().map(|user| split_user(user, all.password.as_deref()).0.to_owned())),
+            ("endpoints", Some(all.endpoints.join(",")).filter(|all| !all.is_empty())),
+            ("cacert", show(&all.cacert)),
+            ("cert", show(&all.cert)),
+            ("key", show(&all.key)),
+            ("insecure-skip-tls-verify", all.insecure_skip_tls_verify.map(|is_set| is_set.to_string())),
+            ("user", all.user.as_ref().map(|user| split_user(user, all.password.as_deref()).0.to_owned())),
         ];
         let flags =
             flags.iter().filter_map(|(flag, value)| Some(format!(" --{flag}={}", quote(value.as_ref()?))));
@@ -69,7 +70,10 @@ impl Etcdctl {
         let listed =
             self.all.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
         let scheme = if self.all.has_tls() { "https" } else { "http" };
-        let complete = |endpoint: &str| match endpoint.contains("://") || endpoint.starts_with("unix:") {
+        let complete = |endpoint: &str| match endpoint.contains("://")
+            || endpoint.starts_with("unix:")
+            || endpoint.starts_with("unixs:")
+        {
             true => endpoint.to_owned(),
             false => format!("{scheme}://{endpoint}"),
         };
@@ -86,8 +90,11 @@ impl Etcdctl {
 
     pub(super) async fn connect(&self) -> Result<Keys, Failure> {
         let (urls, user) = (self.list_urls(), self.read_login()?);
-        let tls =
-            urls.iter().any(|url| url.starts_with("https:")).then(|| self.read_certificates()).transpose()?;
+        let tls = urls
+            .iter()
+            .any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
+            .then(|| self.read_certificates())
+            .transpose()?;
         let routes = urls.iter().map(|url| Route::of_url(url, tls.as_ref())).collect::<Result<Vec<_>, _>>();
         let routes = routes.map_err(|failure| {
             let flags = [("ca.crt", "--cacert"), ("tls.crt", "--cert"), ("tls.key", "--key")];
@@ -97,13 +104,14 @@ impl Etcdctl {
         })?;
         progress::show(format!("connecting to {}", self.name()));
         Keys::connect(&routes, user.as_ref()).await.map_err(|failure| {
-            let advice = if tls.is_some() { "" } else { ". If it has TLS, add --cacert, --cert and --key" };
-            let is_silent = !matches!(failure, EtcdFailure::Auth(..));
-            Failure::refused(format!(
-                "cannot use {}: {failure}{}",
-                self.name(),
-                if is_silent { advice } else { "" }
-            ))
+            let advice = match &failure {
+                EtcdFailure::Auth(..) => ". It needs a user with the role root",
+                _ if tls.is_none() => ". If it has TLS, add --cacert, --cert and --key",
+                _ => "",
+            };
+            // Nothing was sent that etcd could have applied.
+            let why = if let EtcdFailure::Ambiguous(why) = failure { why } else { failure.to_string() };
+            Failure::refused(format!("cannot use {}: {why}{advice}", self.name()))
         })
     }
 

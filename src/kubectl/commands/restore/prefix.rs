@@ -21,7 +21,7 @@ use crate::{
     commands::{
         handover,
         place::{self, Connected, Managed, Place, backup::repeat_flags},
-        rewrite::{Pods, Rewrite, show_patterns, writes_nothing},
+        rewrite::{Pods, Rewrite, UNREACHED, show_patterns, writes_nothing},
         state::{find_in_etcd, find_revision},
     },
     connect::{quote, read_revision},
@@ -147,7 +147,9 @@ impl<'a> Restore<'a> {
     ) -> Result<(), Failure> {
         let request = connected.request(&self.selection, self.args.allow_old_encryption_key, scratch);
         progress::show("reading the keys");
-        let merge = Merge::of_state(&request, &connected.etcd, source, !self.args.only_missing).await?;
+        let merge =
+            Merge::of_state(&request, &connected.etcd, source, connected.revision, !self.args.only_missing)
+                .await?;
         rewrite.run_here(merge, &connected.etcd, outcome, screen).await
     }
 
@@ -176,19 +178,29 @@ impl<'a> Restore<'a> {
             && !backups.is_of_former_cluster(revision, &cluster)
             && !(args.wait.limit.timeout.is_zero() && choice.is_ok())
         {
-            let found = match self.place.connect().await {
-                Ok(connected) => find_in_etcd(&of, &connected.etcd, self.target).await.map(|_| connected),
-                Err(failure) => Err(failure),
-            };
-            match (found, &choice) {
-                (Ok(connected), _) => {
-                    // A manifest may be applied after a compaction.
-                    spec.source = choice.ok().map(|choice| choice.source);
-                    spec.revision = Some(revision).filter(|_| spec.source.is_none());
-                    return self.run_from_etcd(&connected, revision, Some(spec), outcome, screen).await;
+            // A manifest may be applied after a compaction.
+            spec.source = choice.as_ref().ok().map(|choice| choice.source.clone());
+            if spec.source.is_none() {
+                (spec.revision, spec.cluster_id) = (Some(revision), managed.cluster_id());
+            }
+            match (self.place.connect().await, &choice) {
+                (Ok(connected), _) => match find_in_etcd(&of, &connected.etcd, self.target).await {
+                    Ok(_) => {
+                        return self.run_from_etcd(&connected, revision, Some(spec), outcome, screen).await;
+                    }
+                    Err(lack) if backups == Backups::default() => return Err(lack),
+                    Err(_) => {}
+                },
+                (Err(why), Err(_)) => {
+                    Screen::print_note(&format!("{UNREACHED}: {why}"));
+                    let rewrite = self.describe(
+                        format!("revision {revision}, if etcd still has it"),
+                        Some(spec),
+                        outcome,
+                    );
+                    return rewrite.run_in_pod(managed, outcome, screen).await;
                 }
-                (Err(lack), Err(_)) if backups == Backups::default() => return Err(lack),
-                _ => {}
+                (Err(_), Ok(_)) => {}
             }
         }
         self.run_in_pod(managed, &cluster, (&backups, choice?), spec, outcome, screen).await

@@ -101,7 +101,8 @@ async fn delete_and_undo(scene: &Scene, client: kube::Client, delay: Duration) {
     });
     let shown = shown.await.unwrap();
     let commands = Vec::from_iter(shown.lines().filter_map(|line| line.strip_prefix("  undo: ")));
-    assert!(commands.len() <= 3, "{shown}");
+    // The fourth is for the CRD's APIService, which the API server creates again by itself.
+    assert!(commands.len() <= 4, "{shown}");
     let version = maps.list(&ListParams::default()).await.unwrap().metadata.resource_version.unwrap();
     for command in commands {
         println!("$ {command}\n{}", run_script(scene, &format!("{command} --yes")).await);

@@ -106,7 +106,7 @@ async fn the_printed_undo_returns_keys_in_the_order_of_their_creation_once_and_c
         let accident = etcd.delete("/app/").await;
 
         let rows = etcd.rows("--deletes");
-        let undo = format!("kubectl etcd undo {accident}");
+        let undo = format!("kubectl etcd undo --endpoints={} {accident}", etcd.server.client);
         assert_eq!(json!([rows.len(), rows[1]["count"], rows[1]["undo"]]), json!([2, 300, undo]));
         let preview = etcd.run(&format!("{undo} --dry-run"));
         assert!(
@@ -153,7 +153,9 @@ async fn a_later_write_is_left_alone_and_named_and_an_ended_lease_keeps_its_key_
         Vec::from_iter(pairs.iter().map(|pair| (pair.value(), pair.lease()))),
         [(&b"new"[..], 0), (b"old", lasting)]
     );
-    etcd.fails("kubectl etcd undo 99", "etcd is at revision");
+    etcd.fails("kubectl etcd undo 99 --dial-timeout=5s", "etcd is at revision");
+    etcd.fails(&format!("kubectl etcd undo {accident} --match /a/"), "/app/**");
+    etcd.fails("kubectl etcd history /backups/absent.db", "No such file");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,6 +249,19 @@ async fn a_snapshot_file_is_read_and_gives_keys_back_however_it_is_packed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_write_while_the_file_is_opened_is_left_alone() {
+    let etcd = Etcd::start("3.6", &[]).await;
+    etcd.put("/a", "old").await;
+    etcd.save("old.db");
+    // The plugin has connected once it opens the pipe for the private keys.
+    let put = format!("{} put /a later", etcd.server.beside("etcdctl").display());
+    etcd.run(&format!(
+        "mkfifo keys; {{ {put} >&2; }} >keys & kubectl etcd restore --from old.db -i keys --match /a --yes"
+    ));
+    assert_eq!(etcd.state().await[&b"/a"[..]], b"later");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn values_under_a_retired_encryption_key_return_only_on_request() {
     let etcd = Etcd::start("3.6", &[]).await;
     for name in ["a", "b"] {
@@ -254,8 +269,10 @@ async fn values_under_a_retired_encryption_key_return_only_on_request() {
     }
     let undo = format!("kubectl etcd undo {}", etcd.delete("/registry/secrets/ns/a").await);
     etcd.run(&format!("{undo} --dry-run"));
-    etcd.put("/registry/secrets/ns/b", "k8s:enc:aescbc:v1:new:bytes").await;
-    etcd.fails(&format!("{undo} --yes"), "k8s:enc:aescbc:v1:old");
+    for rewritten in ["k8s:enc:aescbc:v1:new:bytes", "plain"] {
+        etcd.put("/registry/secrets/ns/b", rewritten).await;
+        etcd.fails(&format!("{undo} --yes"), "k8s:enc:aescbc:v1:old");
+    }
     assert!(etcd.run(&format!("{undo} --yes --allow-old-encryption-key")).contains("1 key returned"));
 }
 

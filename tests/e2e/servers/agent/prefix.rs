@@ -287,9 +287,9 @@ async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_restore_does_not_begin_and_one_that_has_begun_is_finished() {
     let etcd = Shared::with_small_requests().await;
-    // The years 2001 and 2100.
-    let past: Change<'_> = &|task| task.expires = Some(1_000_000_000);
-    let future: Change<'_> = &|task| task.expires = Some(4_102_444_800);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed();
+    let past: Change<'_> = &|task| task.expires = Some(now - 10);
+    let future: Change<'_> = &|task| task.expires = Some(now + 3_600);
     etcd.put("/b/later", "acknowledged").await;
     let before = etcd.revision().await;
     let late = [SMALL_REQUESTS, REPLACE, past];

@@ -121,6 +121,7 @@ pub(crate) fn prefix_request(server: &Server, place: &Place, uid: &str, prefix: 
         data_replaced: 0,
         keeps_record: false,
         source: Some(place.source()),
+        cluster_id: None,
         revision: None,
         undo: None,
         patterns: Vec::new(),

@@ -334,6 +334,12 @@ async fn an_undo_from_etcd_or_from_the_backup_equals_the_model() {
         (task.undo, task.patterns) =
             (Some(Undo { revisions, only_deletes }), patterns.iter().map(|it| (*it).to_owned()).collect());
         task.source.take_if(|_| ends[0] > oldest && round % 2 == 0);
+        let elsewhere = RestorePrefix { cluster_id: Some("ab".into()), ..task.clone() };
+        assert!(read_artifact(&restore_prefix(&place, elsewhere)).unwrap_err().contains("cluster ab"));
+        if !log.iter().any(is_taken) {
+            assert!(read_artifact(&restore_prefix(&place, task)).unwrap_err().contains("matches"));
+            continue;
+        }
 
         let (point, again, patience) = (place.clone(), task.clone(), work.rng.random_range(0.05..0.4));
         let undo = tokio::task::spawn_blocking(move || restore_with_crashes(&point, &task, patience));
