@@ -82,6 +82,13 @@ pub(crate) fn is_terminating(value: &[u8]) -> bool {
     }
 }
 
+/// Whether the value begins like an object that a Kubernetes API server has stored: in protobuf, encrypted, in JSON or in CBOR.
+pub(crate) fn may_be_object(value: &[u8]) -> bool {
+    [&b"k8s"[..], br#"{"apiVersion""#, br#"{"kind""#, b"\xd9\xd9\xf7"]
+        .iter()
+        .any(|start| value.starts_with(start))
+}
+
 /// For a value that a Kubernetes API server has encrypted: its beginning, which names the provider and the key.
 pub(crate) fn read_encryption_key(value: &[u8]) -> Option<&[u8]> {
     let colons = value.strip_prefix(b"k8s:enc:").map(|_| (0..value.len()).filter(|at| value[*at] == b':'));

@@ -27,7 +27,7 @@ use crate::{
     failure::{Failure, etcd_failure, failure, passing},
     fetch::Fetched,
     location::{self, Location},
-    object::Pair,
+    object::{Pair, may_be_object},
     rebuild::{POSITION, survivors::Survivors},
     revision::position,
     selection::Selection,
@@ -51,6 +51,8 @@ pub enum Source<'a> {
     PrefixFile(&'a Settings, &'a str, Option<&'a str>),
 }
 
+/// So many keys are written in strict order within seconds.
+const SMALL: usize = 2_000;
 /// Seconds of the shortest new lease, so that clients have time to start.
 const SHORTEST_LEASE: i64 = 30;
 
@@ -85,6 +87,8 @@ pub struct Extract {
     /// The revision of the state. None for a file that is taken as it is.
     pub(super) revision: Option<i64>,
     pub(super) has_leases: bool,
+    /// Whether it is of an undo, or has a Kubernetes object.
+    pub(super) needs_order: bool,
     pub(super) exact: Option<Exact>,
 }
 
@@ -101,6 +105,7 @@ impl Extract {
             uri,
             revision: None,
             has_leases: false,
+            needs_order: false,
             exact: None,
         })
     }
@@ -132,6 +137,7 @@ impl Extract {
 
     fn add_encoded(&mut self, pair: &Pair, encoded: &[u8]) -> Result<(), Failure> {
         self.hash.update(encoded);
+        self.needs_order |= may_be_object(&pair.value);
         self.has_leases |= pair.lease != 0;
         self.slots.push(Slot { created: pair.created, offset: self.spool.add(encoded)? });
         Ok(())
@@ -253,6 +259,11 @@ impl Extract {
     /// So a Kubernetes namespace precedes its objects, and an owner its dependents.
     pub(super) fn sort_by_creation(&mut self) {
         self.slots.sort_by_key(|slot| slot.created);
+    }
+
+    /// Whether no write may overtake another. That is several times slower, so a large restore of other data does without.
+    pub(super) fn is_strictly_ordered(&self) -> bool {
+        self.needs_order || self.slots.len() <= SMALL
     }
 
     pub(super) fn count(&self) -> u64 {

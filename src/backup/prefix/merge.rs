@@ -78,6 +78,7 @@ impl<'a> Merge<'a> {
         undo: &Undo,
     ) -> Result<Self, Failure> {
         let (mut extract, cluster) = undo.read(request, etcd, retained, backup).await?;
+        extract.needs_order = true;
         extract.sort_by_creation();
         Self::new(request, etcd, (extract, cluster), retained.newest).await
     }

@@ -132,7 +132,13 @@ impl<'a> Writer<'a> {
                 ..Entry::default()
             });
             // The file of a prefix does not have the order of creation.
-            self.enqueue(Pending { swap, number, lane, is_ordered: created > 0 }).await?;
+            self.enqueue(Pending {
+                swap,
+                number,
+                lane,
+                is_ordered: created > 0 && attempt.extract.is_strictly_ordered(),
+            })
+            .await?;
         }
         passed.into_iter().for_each(|changes| self.changes.add(changes));
         self.drain().await

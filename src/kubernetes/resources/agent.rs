@@ -197,11 +197,13 @@ pub(crate) fn fit_prefix_restore_pod(pod: &mut Pod, snapshots: &[Arc<EtcdSnapsho
     let largest = snapshots.iter().filter_map(|snapshot| sample::unpacked_size(snapshot)).max();
     let mut resources = sizing::current(pod);
     let is_chosen =
-        resources.requests.as_ref().is_some_and(|requests| requests.contains_key(sizing::SCRATCH));
+        resources.requests.iter().chain(&resources.limits).any(|all| all.contains_key(sizing::SCRATCH));
     if let Some(size) = largest.filter(|size| *size > SMALL_SNAPSHOT && !is_chosen) {
-        // The snapshot, the database that is rebuilt from it, and the keys.
-        let room = Quantity(format!("{}Mi", 3 * size.div_ceil(1 << 20)));
-        resources.requests.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), room);
+        // The snapshot, the database that is rebuilt from it, and the keys. Without a limit, a LimitRange may add one below the request.
+        for (amounts, copies) in [(&mut resources.requests, 3), (&mut resources.limits, 10)] {
+            let room = Quantity(format!("{}Mi", copies * size.div_ceil(1 << 20)));
+            amounts.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), room);
+        }
         sizing::resize(pod, &resources);
     }
 }

@@ -79,6 +79,14 @@ async fn archived_objects_fail_only_the_targets_that_need_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_clock_is_not_blamed_on_the_credentials() {
+    let store = Store::start(false).await;
+    let place = behind(&store, 403, b"<Error><Code>RequestTimeTooSkewed</Code></Error>", |_| true).await;
+    let why = restores(&place.at("prod/0.db")).unwrap_err();
+    assert!(why.contains("clocks") && !why.contains("credentials"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn credentials_for_one_file_restore_it_but_an_outage_of_its_entry_skips_no_check() {
     let (store, server) = (Store::start(false).await, Server::seed(version("3.6"), &[]).await);
     save_base(&server, &store.at("prod"), "0");
