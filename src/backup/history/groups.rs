@@ -17,6 +17,7 @@ use std::time::Duration;
 pub use self::group::{Change, Group, Undo};
 use self::{bursts::Bursts, namespaces::Namespaces, puts::Puts};
 use super::item::{Stamp, Write};
+use crate::selection::Selection;
 
 /// How long writes are collected before their groups are returned, and for how many revisions without a time.
 const WINDOW: (Duration, i64) = (Duration::from_secs(60), 10_000);
@@ -26,6 +27,8 @@ const MOST_GROUPS: usize = 20_000;
 /// The groups that are not returned yet.
 #[derive(Default)]
 pub struct Groups {
+    /// Whether the writes of every key are added.
+    has_all_keys: bool,
     puts: Puts,
     bursts: Bursts,
     namespaces: Namespaces,
@@ -41,6 +44,11 @@ pub struct Groups {
 }
 
 impl Groups {
+    /// For the writes of these keys.
+    pub fn new(selection: &Selection) -> Self {
+        Self { has_all_keys: selection.to_patterns().is_empty(), ..Self::default() }
+    }
+
     /// Adds the next write. Returns the groups of the window before it, if that has ended.
     pub fn add(&mut self, write: &Write) -> Vec<Group> {
         let mut ended = Vec::new();
@@ -75,6 +83,7 @@ impl Groups {
     pub fn finish(&mut self) -> Vec<Group> {
         self.end_revision();
         let mut last = std::mem::take(self);
+        self.has_all_keys = last.has_all_keys;
         last.complete.extend(last.namespaces.drain());
         last.end_window(None)
     }
@@ -83,7 +92,7 @@ impl Groups {
         let Some(mut group) = self.deleted.take() else { return };
         group.shares_revision = group.count < self.revision.1;
         if group.count == 1 {
-            return self.bursts.add(group);
+            return self.bursts.add(group, self.has_all_keys);
         }
         self.bursts.interrupt(&group.prefix);
         self.complete.push(group);

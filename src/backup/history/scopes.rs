@@ -74,6 +74,11 @@ impl Scopes {
         }
     }
 
+    /// Whether it has no wildcard.
+    pub(super) fn is_exact(&self) -> bool {
+        self.0.iter().all(|Scope(_, reach)| *reach == Reach::Key)
+    }
+
     pub(crate) fn to_patterns(&self) -> Vec<String> {
         let wildcard = |reach: Reach| match reach {
             Reach::Key => "",

@@ -17,8 +17,10 @@ pub(super) struct EncryptionKeys(BTreeSet<(String, Vec<u8>)>);
 impl EncryptionKeys {
     pub(super) fn add(&mut self, pair: &Pair) {
         let Some(name) = read_encryption_key(&pair.value) else { return };
-        // Such as `/registry/secrets/`.
-        let folder = String::from_utf8_lossy(&pair.key).split_inclusive('/').take(3).collect();
+        // Such as `/registry/secrets/`: the key without its name and its namespace, if it has one.
+        let key = String::from_utf8_lossy(&pair.key);
+        let folder =
+            key.split_inclusive('/').take(key.matches('/').count().saturating_sub(1).max(3)).collect();
         self.0.insert((folder, name.to_vec()));
     }
 

@@ -37,6 +37,12 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let (argument, prefix) = place::split_arguments(args.folder.as_deref(), args.prefix.as_ref(), &args.etcd);
+    // An undo could not say both.
+    if !prefix.is_empty() && !args.matching.patterns.is_empty() {
+        return Err(Failure::refused(
+            "a prefix and --match exclude each other. Begin the pattern with the prefix",
+        ));
+    }
     let (now, scratch) = (Timestamp::now(), Scratch::new()?);
     let mut query = parse_query(args, Selection::new(&*prefix, &args.matching.patterns)?, now)?;
     let place = Place::find(session, argument, &args.etcd, args.backup.options.of.as_deref()).await?;
@@ -81,7 +87,7 @@ pub(super) async fn run(
     progress::show("reading the history");
     let advice = Advice::new(&place, &session.flags, args, &query.selection);
     let mut rows = Rows::new(screen, args, advice, period::find_last_revision(&history), recorded.is_some());
-    let (mut summary, mut beginning) = (Summary::new(args, &prefix), None::<Gap>);
+    let (mut summary, mut beginning) = (Summary::new(args, &prefix, &query.selection), None::<Gap>);
     let read = history.read(|item| match item {
         // A young backup lacks a part of the default period. That matters only if nothing else is shown.
         Item::Gap(gap) if gap.kind == GapKind::Beginning && args.since.is_none() => {
@@ -146,10 +152,10 @@ enum Summary {
 }
 
 impl Summary {
-    fn new(args: &HistoryArgs, prefix: &[u8]) -> Self {
+    fn new(args: &HistoryArgs, prefix: &[u8], selection: &Selection) -> Self {
         match prefix {
             _ if args.each || args.values => Self::Each,
-            [] => Self::Grouped(Box::default()),
+            [] => Self::Grouped(Box::new(Groups::new(selection))),
             _ => Self::Undecided(prefix.to_vec(), Vec::new()),
         }
     }

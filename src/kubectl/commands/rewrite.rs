@@ -157,7 +157,9 @@ impl Rewrite<'_> {
             && let (Place::Cluster(managed), Some(spec)) = (self.place, &self.spec)
         {
             let cluster: EtcdCluster = managed.require().await?;
-            let object = pod::to_object(&cluster, spec.clone(), &self.verb.to_lowercase());
+            // Its revisions mean nothing in another cluster.
+            let spec = EtcdPrefixRestoreSpec { cluster_id: managed.cluster_id(), ..spec.clone() };
+            let object = pod::to_object(&cluster, spec, &self.verb.to_lowercase());
             return print_manifest(&plan, &object, self.wait.output, outcome, screen).map(|()| false);
         }
         screen.write(plan)?;

@@ -58,11 +58,12 @@ impl Bursts {
         self.runs.len()
     }
 
-    /// Adds the group of one deletion.
-    pub(super) fn add(&mut self, group: Group) {
+    /// Adds the group of one deletion. If only some keys are read, a pattern for its folder would match others too.
+    pub(super) fn add(&mut self, group: Group, has_all_keys: bool) {
         let area = find_area(&group.prefix);
         let area = (area.to_vec(), self.interruptions.get(area).copied().unwrap_or_default());
         let last = self.open.get(folder(&group.prefix)).and_then(|n| self.runs.get_mut(*n));
+        let last = last.filter(|run| has_all_keys || run.group.can_join(&group));
         match last.filter(|run| run.area == area && run.group.to.is_near(group.from, IN_RUN)) {
             Some(run) => {
                 run.group.add(&group);
@@ -129,7 +130,12 @@ impl Run {
         let is_close = (name == next_name && to.is_near(from, IN_NAMESPACE))
             || (is_neighbour && to.is_near(from, IN_NEIGHBOURS));
         let is_beside = self.under_way.is_some_and(|since| (since..to.revision).contains(&from.revision));
-        !self.is_routine && !next.is_routine && self.area == next.area && is_close && !is_beside
+        !self.is_routine
+            && !next.is_routine
+            && self.area == next.area
+            && is_close
+            && !is_beside
+            && self.group.can_join(&next.group)
     }
 }
 

@@ -116,6 +116,17 @@ impl Group {
         self.scopes.add_all(&other.scopes);
     }
 
+    /// Whether an undo can name exactly the deletions of both, without patterns.
+    pub(super) fn can_join(&self, other: &Self) -> bool {
+        let ranges = self
+            .revisions
+            .as_ref()
+            .zip(other.revisions.as_ref())
+            .map(|(a, b)| a.count_ranges() + b.count_ranges());
+        let (first, last) = (self.numbers.0.min(other.numbers.0), self.numbers.1.max(other.numbers.1));
+        ranges.is_some_and(|ranges| ranges <= MOST_RANGES) || last - first < self.count + other.count
+    }
+
     fn widen_prefix(&mut self, other: &[u8]) {
         if self.prefix != other {
             self.prefix.truncate(find_common(&self.prefix, other).len());
@@ -132,16 +143,17 @@ impl Group {
         vec![to_pattern(&self.prefix), format!("{}*/**/{}/*", to_pattern(root), to_pattern(name))]
     }
 
-    /// None for the puts of several revisions, which are seldom one accident.
+    /// None for the puts of several revisions, which are seldom one accident, and for many puts, which no few patterns name exactly.
     pub fn undo(&self) -> Option<Undo> {
-        let span = RevisionSet::from_iter([self.began.revision..=self.to.revision]);
-        let has_every_deletion = self.began == self.from && self.numbers.1 - self.numbers.0 < self.count;
+        let span = RevisionSet::from_iter([self.from.revision..=self.to.revision]);
+        let has_every_deletion = self.numbers.1 - self.numbers.0 < self.count;
         let (revisions, only_deletes, needs_patterns) = match (self.change, &self.revisions) {
-            (Change::Put, _) if self.from != self.to => return None,
+            (Change::Put, _) if self.from != self.to || !self.scopes.is_exact() => return None,
             (Change::Put | Change::Namespace { .. }, _) => (span, false, true),
-            (Change::Delete, Some(own)) if self.shares_revision => (own.clone(), true, true),
-            // A range is shorter than a list.
-            (Change::Delete, Some(own)) if *own == span || !has_every_deletion => (own.clone(), false, false),
+            (Change::Delete, Some(own)) if *own == span || self.began != self.from || !has_every_deletion => {
+                (own.clone(), self.shares_revision, false)
+            }
+            // A range is shorter than a list. With other deletions in it, the group is one run, and has all of its folder.
             (Change::Delete, _) => (span, true, !has_every_deletion),
         };
         Some(Undo {

@@ -7,7 +7,7 @@ use super::*;
 /// Each line is one revision, counted from 1: its second or `-`, then `new`, `put`, `mark` or `delete`, and its keys. Returns the
 /// groups, each with its undo.
 fn sum_up(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
-    let (mut groups, mut all, mut marked) = (Groups::default(), Vec::new(), HashMap::new());
+    let (mut groups, mut all, mut marked) = (Groups::new(&Selection::default()), Vec::new(), HashMap::new());
     for (revision, line) in (1..).zip(lines) {
         let [second, verb, ref keys @ ..] = line.as_ref().split(' ').collect::<Vec<_>>()[..] else {
             panic!("too few words")
@@ -76,6 +76,32 @@ fn routine_deletions_are_not_swept_into_a_burst() {
         let rows = list_deletions((0..20).flat_map(step));
         assert_eq!(rows[1..], ["10 deleted /app/users/: 13,16,19,22,25,28,31,34,37,40"], "{rows:?}");
     }
+}
+
+#[test]
+fn a_long_burst_among_routine_deletions_gets_a_pattern_only_for_one_folder() {
+    let rows = |folders: usize| {
+        let step = |n: usize| {
+            [
+                format!("- delete /app/t{}/{n}", n * folders / 300),
+                format!("- new /app/locks/{n}"),
+                format!("- delete /app/locks/{n}"),
+            ]
+        };
+        Vec::from_iter(
+            list_deletions((0..300).flat_map(step)).into_iter().filter(|row| !row.contains("/locks/")),
+        )
+    };
+    assert_eq!(rows(1), ["300 deleted /app/t0/: 1-898 --deletes /app/t0/*"]);
+    assert!(rows(6).len() == 3 && rows(6).iter().all(|row| !row.contains('*')), "{:?}", rows(6));
+}
+
+#[test]
+fn many_puts_of_one_revision_get_no_pattern_that_matches_its_other_writes() {
+    assert_eq!(
+        sum_up(["- put /a/1 /a/2", "- put /b/1 /b/2 /b/3 /b/4 /b/5"]),
+        ["2 put /a/: 1 /a/1 /a/2", "5 put /b/"]
+    );
 }
 
 #[test]
