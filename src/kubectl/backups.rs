@@ -167,6 +167,11 @@ impl Backups {
     }
 }
 
+/// Whether its folder may have a continuous backup. The schedule that the user has `named` may have recorded earlier.
+pub(crate) fn may_have_recorded(schedule: &EtcdSnapshotSchedule, named: Option<&str>) -> bool {
+    schedule.spec.continuous.is_some() || named == Some(&schedule.name_any())
+}
+
 fn precedes_restore(snapshot: &EtcdSnapshot) -> bool {
     snapshot.name_any().ends_with("-before-restore")
 }

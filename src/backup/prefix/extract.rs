@@ -123,8 +123,12 @@ impl Extract {
 
     /// Stores a pair that may be selected later.
     pub(super) fn stash(&mut self, pair: &Pair) -> Result<Slot, Failure> {
+        self.stash_encoded(pair, &pair.encode_to_vec())
+    }
+
+    fn stash_encoded(&mut self, pair: &Pair, encoded: &[u8]) -> Result<Slot, Failure> {
         self.has_leases |= pair.lease != 0;
-        Ok(Slot { created: pair.created, offset: self.spool.add(&pair.encode_to_vec())? })
+        Ok(Slot { created: pair.created, offset: self.spool.add(encoded)? })
     }
 
     pub(super) fn select(&mut self, slot: Slot) {
@@ -138,8 +142,8 @@ impl Extract {
     fn add_encoded(&mut self, pair: &Pair, encoded: &[u8]) -> Result<(), Failure> {
         self.hash.update(encoded);
         self.needs_order |= may_be_object(&pair.value);
-        self.has_leases |= pair.lease != 0;
-        self.slots.push(Slot { created: pair.created, offset: self.spool.add(encoded)? });
+        let slot = self.stash_encoded(pair, encoded)?;
+        self.select(slot);
         Ok(())
     }
 

@@ -68,6 +68,11 @@ struct Tracer<'a> {
 }
 
 impl Undo {
+    /// The earliest revision whose state it needs. Revision 1 is the empty database.
+    pub fn find_revision_before(&self) -> i64 {
+        (self.revisions.first() - 1).max(1)
+    }
+
     /// The wanted values, and the present state of their keys.
     pub(super) async fn read(
         &self,
@@ -76,8 +81,7 @@ impl Undo {
         retained: &Retained<'_>,
         backup: Option<&Settings>,
     ) -> Result<(Extract, Cluster), Failure> {
-        // Revision 1 is the empty database.
-        let before = (self.revisions.first() - 1).max(1);
+        let before = self.find_revision_before();
         let backup = self.choose_backup(etcd, retained, backup, before)?;
         let query = Query {
             selection: request.selection.clone(),

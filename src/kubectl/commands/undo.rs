@@ -7,7 +7,6 @@ use etcd_operator_backup::{
     prefix::{Merge, Undo},
 };
 use k8s_openapi::api::core::v1::LocalObjectReference;
-use kube::ResourceExt as _;
 use serde_json::Value;
 
 use super::{
@@ -16,8 +15,13 @@ use super::{
     rewrite::{Rewrite, UNREACHED},
 };
 use crate::{
-    args::keys::UndoArgs, backups::Backups, connect::Session, failure::Failure, interrupt::Scratch,
-    output::Screen, progress,
+    args::keys::UndoArgs,
+    backups::{Backups, may_have_recorded},
+    connect::Session,
+    failure::Failure,
+    interrupt::Scratch,
+    output::Screen,
+    progress,
 };
 
 pub(super) async fn run(
@@ -26,8 +30,8 @@ pub(super) async fn run(
     outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let (patterns, revisions) = (&args.matching.patterns, &args.revisions);
-    let selection = Selection::new("", patterns)?;
+    let undo = Undo { revisions: args.revisions.clone(), only_deletes: args.deletes };
+    let selection = Selection::new("", &args.matching.patterns)?;
     let place = Place::find(session, args.cluster.as_deref(), &args.etcd, None).await?;
     let managed = if let Place::Cluster(managed) = &place { Some(&**managed) } else { None };
     let mut rewrite = describe(&place, managed, args);
@@ -36,7 +40,7 @@ pub(super) async fn run(
         Ok(connected) => Some(Retained::of_etcd(&connected.etcd, scratch.path(), progress::advance).await?),
         Err(_) => None,
     };
-    let is_compacted = retained.as_ref().is_none_or(|it| it.oldest > (revisions.first() - 1).max(1));
+    let is_compacted = retained.as_ref().is_none_or(|it| it.oldest > undo.find_revision_before());
     if let Some((managed, spec)) = managed.zip(rewrite.spec.as_mut()) {
         // A Pod may start after a compaction.
         if is_compacted || args.dry_run || args.wait.limit.timeout.is_zero() {
@@ -58,7 +62,6 @@ pub(super) async fn run(
         return connected.map(drop);
     };
     let request = connected.request(&selection, args.allow_old_encryption_key, &scratch);
-    let undo = Undo { revisions: revisions.clone(), only_deletes: args.deletes };
     progress::show("reading the revisions");
     let merge = Merge::of_undo(&request, (&connected.etcd, retained), None, &undo).await?;
     rewrite.run_here(merge, &connected.etcd, outcome, screen).await
@@ -98,7 +101,7 @@ fn describe<'a>(place: &'a Place<'a>, managed: Option<&Managed<'_>>, args: &'a U
 /// The folder of the cluster's continuous backup. None if it has none.
 async fn find_backup(managed: &Managed<'_>, args: &UndoArgs) -> Result<Option<RestoreSource>, Failure> {
     let mut backups = Backups::read(managed.kubernetes, &managed.namespace, &managed.name).await?;
-    backups.schedules.retain(|it| it.spec.continuous.is_some() || args.schedule == Some(it.name_any()));
+    backups.schedules.retain(|it| may_have_recorded(it, args.schedule.as_deref()));
     if backups.schedules.is_empty() && args.schedule.is_none() {
         return Ok(None);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{
     history::{
         item::{Stamp, Write},
-        scopes::{Scopes, find_common},
+        scopes::{Scopes, find_common, folder},
     },
     revision_set::RevisionSet,
     selection::to_pattern,
@@ -174,6 +174,6 @@ impl Write {
 
 /// For the key of a Kubernetes namespace: the API server's prefix, and the namespace's name.
 pub(super) fn split_namespace(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (folder, name) = key.split_at(key.iter().rposition(|byte| *byte == b'/')? + 1);
-    folder.strip_suffix(b"namespaces/").filter(|root| root.ends_with(b"/")).map(|root| (root, name))
+    let (parent, name) = key.split_at(folder(key).len());
+    parent.strip_suffix(b"namespaces/").filter(|root| root.ends_with(b"/")).map(|root| (root, name))
 }

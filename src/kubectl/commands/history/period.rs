@@ -3,13 +3,13 @@
 use etcd_operator_backup::{
     STORED_WITHIN,
     history::{Gap, GapKind, History, Query, RECENT, Recording, Retained},
-    show_time,
 };
 use etcd_operator_core::{
     kinds::windows::{Point, Target},
     time::Time,
 };
 
+use super::advice::show_second;
 use crate::commands::place::Place;
 
 pub(super) fn find_last_revision(history: &History<'_>) -> i64 {
@@ -79,26 +79,30 @@ pub(super) fn describe(history: &History<'_>, place: &Place<'_>, is_default: boo
 }
 
 fn describe_recording(recording: &Recording, query: &Query, is_default: bool) -> String {
-    let ((first, last), second) = (recording.ends(), |time: Time| show_time(Time(time.0 / 1_000 * 1_000)));
+    let (first, last) = recording.ends();
     let from = match query.since {
         Target::Time(since) if since > last.time => {
             format!(
                 "The backup ends at {}, before this period. For earlier writes, add --since",
-                second(last.time)
+                show_second(last.time)
             )
         }
         Target::Time(since) if since > first.time && is_default => {
-            format!("This is the hour from {}. For earlier writes, add --since", second(since))
+            format!("This is the hour from {}. For earlier writes, add --since", show_second(since))
         }
-        Target::Time(since) if since > first.time => format!("This is the time from {}", second(since)),
+        Target::Time(since) if since > first.time => format!("This is the time from {}", show_second(since)),
         Target::Revision(since) if since > first.revision => {
             format!("This is the time from revision {since}")
         }
-        _ => format!("The backup begins at {}, after revision {}", second(first.time), first.revision),
+        _ => format!("The backup begins at {}, after revision {}", show_second(first.time), first.revision),
     };
     let damage =
         recording.damaged_end().map(|why| format!(". Later writes may be hidden: {why}")).unwrap_or_default();
-    format!("{from}. Writes are recorded up to {}, revision {}{damage}", second(last.time), last.revision)
+    format!(
+        "{from}. Writes are recorded up to {}, revision {}{damage}",
+        show_second(last.time),
+        last.revision
+    )
 }
 
 #[cfg(test)]

@@ -2,12 +2,11 @@
 
 use etcd_operator_api::{EtcdSnapshotSchedule, SnapshotLocation, conditions};
 use etcd_operator_backup::Settings;
-use kube::ResourceExt as _;
 
 use super::{Managed, Place};
 use crate::{
     args::keys::BackupArgs,
-    backups::Backups,
+    backups::{Backups, may_have_recorded},
     commands::backup::{folder, keys, store},
     connect::{GlobalFlags, quote},
     failure::Failure,
@@ -57,9 +56,7 @@ impl Backup {
     ) -> Result<Option<Self>, Failure> {
         let Managed { kubernetes, namespace, name, .. } = managed;
         let mut backups = Backups::read(kubernetes, namespace, name).await?;
-        // A schedule that is named may have recorded earlier.
-        let records =
-            |it: &EtcdSnapshotSchedule| it.spec.continuous.is_some() || args.schedule == Some(it.name_any());
+        let records = |it: &EtcdSnapshotSchedule| may_have_recorded(it, args.schedule.as_deref());
         if is_continuous || backups.schedules.iter().any(records) {
             backups.schedules.retain(records);
         }
