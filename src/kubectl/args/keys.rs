@@ -19,7 +19,7 @@ pub struct EtcdArgs {
     /// Addresses of members, with commas between. Default: 127.0.0.1:2379
     #[arg(long, value_name = "URLS", value_delimiter = ',')]
     pub endpoints: Vec<String>,
-    /// File with the CA of the members' certificates
+    /// File with the CA of the members' certificates. Default: the system's CAs
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
     /// File with the client certificate
@@ -28,6 +28,9 @@ pub struct EtcdArgs {
     /// File with its private key
     #[arg(id = "client_key", long = "key", value_name = "FILE")]
     pub key: Option<PathBuf>,
+    /// With false, use TLS also for an address without https://
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub insecure_transport: Option<bool>,
     /// Accept any certificate of a member
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub insecure_skip_tls_verify: Option<bool>,

@@ -25,7 +25,10 @@ impl EtcdArgs {
     }
 
     fn has_tls(&self) -> bool {
-        self.cacert.is_some() || self.cert.is_some() || self.insecure_skip_tls_verify == Some(true)
+        self.cacert.is_some()
+            || self.cert.is_some()
+            || self.insecure_transport == Some(false)
+            || self.insecure_skip_tls_verify == Some(true)
     }
 }
 
@@ -45,6 +48,7 @@ impl Etcdctl {
             cacert: file(&given.cacert, "CACERT"),
             cert: file(&given.cert, "CERT"),
             key: file(&given.key, "KEY"),
+            insecure_transport: given.insecure_transport.or(variable("INSECURE_TRANSPORT").map(is_true)),
             insecure_skip_tls_verify: given
                 .insecure_skip_tls_verify
                 .or(variable("INSECURE_SKIP_TLS_VERIFY").map(is_true)),
@@ -58,6 +62,7 @@ impl Etcdctl {
             ("cacert", show(&all.cacert)),
             ("cert", show(&all.cert)),
             ("key", show(&all.key)),
+            ("insecure-transport", all.insecure_transport.map(|is_set| is_set.to_string())),
             ("insecure-skip-tls-verify", all.insecure_skip_tls_verify.map(|is_set| is_set.to_string())),
             ("user", all.user.as_ref().map(|user| split_user(user, all.password.as_deref()).0.to_owned())),
         ];
@@ -107,6 +112,7 @@ impl Etcdctl {
             let advice = match &failure {
                 EtcdFailure::Auth(..) => ". It needs a user with the role root",
                 _ if tls.is_none() => ". If it has TLS, add --cacert, --cert and --key",
+                _ if self.all.cacert.is_none() => ". If it has a private CA, name its file with --cacert",
                 _ => "",
             };
             // Nothing was sent that etcd could have applied.
@@ -131,9 +137,7 @@ impl Etcdctl {
                 Ok(TlsConfig::unverified(identity.as_ref()))
             }
             Some(ca) => Ok(TlsConfig::new(&read(ca)?, identity.as_ref())),
-            None => Err(Failure::refused(
-                "TLS needs the CA of the members' certificates. Name its file with --cacert",
-            )),
+            None => Ok(TlsConfig::new(&read_system_cas()?, identity.as_ref())),
         }
     }
 
@@ -154,6 +158,15 @@ impl Etcdctl {
         };
         Ok(Some((name.to_owned(), password)))
     }
+}
+
+/// As PEM.
+fn read_system_cas() -> Result<String, Failure> {
+    let found = rustls_native_certs::load_native_certs().certs;
+    if found.is_empty() {
+        return Err(Failure::refused("this system trusts no CA. Name the file of etcd's CA with --cacert"));
+    }
+    Ok(found.iter().map(|der| pem::encode(&pem::Pem::new("CERTIFICATE", der.to_vec()))).collect())
 }
 
 /// Beside a `password`, a colon is a part of the name.

@@ -302,6 +302,9 @@ async fn etcdctls_flags_reach_an_etcd_with_mtls_and_a_login_and_its_file_stays_o
     let tls = "--cacert ca.crt --cert tls.crt --key tls.key";
     etcd.fails("kubectl etcd history", "--cacert");
     etcd.fails(&format!("kubectl etcd history {tls} --user root:wrong"), "authentication failed");
+    etcd.fails("kubectl etcd history --insecure-transport=false", "cannot verify the server");
+    let by_system = "kubectl etcd history --insecure-transport=false --cert tls.crt --key tls.key";
+    etcd.run(&format!("export SSL_CERT_FILE=ca.crt; {by_system} --user root:pass:word"));
     let history = etcd.run(&format!("kubectl etcd history {tls} --user root:pass:word --deletes"));
     assert!(!history.contains("pass"), "{history}");
     let undo = history.lines().find_map(|line| line.strip_prefix("  undo: ")).unwrap();
