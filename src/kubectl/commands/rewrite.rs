@@ -4,7 +4,7 @@
 
 mod pod;
 
-use etcd_operator_api::{EtcdCluster, EtcdPrefixRestoreSpec, KeyChanges};
+use etcd_operator_api::{EtcdCluster, EtcdPrefixRestoreSpec, KeyChanges, SnapshotLocation};
 use etcd_operator_backup::{
     Selection,
     prefix::{Merge, Request},
@@ -13,7 +13,7 @@ use etcd_operator_etcd::Keys;
 use etcd_operator_kubernetes::convert::snapshot::convert_changes;
 use serde_json::{Value, json};
 
-pub(super) use self::pod::Pods;
+use self::pod::Pods;
 use super::{
     handover,
     place::{Connected, Managed, Place},
@@ -47,6 +47,13 @@ pub(super) struct Rewrite<'a> {
     pub(super) dry_run: bool,
     pub(super) yes: bool,
     pub(super) wait: &'a WaitArgs,
+}
+
+/// The snapshot that is taken before the writes, where no continuous backup can undo them.
+pub(super) struct WayBack {
+    pub(super) folder: SnapshotLocation,
+    /// The flags that select the same keys, each after a space.
+    pub(super) keys: String,
 }
 
 /// `--match` for each pattern, each after a space.
@@ -107,31 +114,47 @@ impl Rewrite<'_> {
     pub(super) async fn run_in_pod(
         mut self,
         managed: &Managed<'_>,
+        way_back: Option<WayBack>,
         outcome: &mut Value,
         screen: &mut Screen<'_>,
     ) -> Result<(), Failure> {
         let (kubernetes, cluster) = (managed.kubernetes, &managed.require().await?);
         handover::check_operator(kubernetes).await?;
         let pods = Pods { kubernetes, cluster, timeout: self.wait.limit.timeout };
+        // A preview reads the backup once more. With --yes, it only finds the revision after which a restore keeps writes.
+        let lacks_revision =
+            |spec: &EtcdPrefixRestoreSpec| spec.undo.is_none() && spec.keep_writes_after.is_none();
         let counted = match &self.spec {
-            // An undo needs no revision from a preview, so the backup is read only once.
-            Some(spec) if spec.undo.is_none() || !self.yes || self.dry_run => {
+            Some(spec) if !self.yes || self.dry_run || lacks_revision(spec) => {
                 Some(pods.preview(spec, screen).await?)
             }
             _ => None,
         };
+        if way_back.is_some() {
+            let first = "the current data is saved as an EtcdSnapshot, in the same store";
+            self.lines.1.push(("first", first.to_owned()));
+        }
         if !self.confirm(counted.as_ref(), outcome, screen).await? {
             return Ok(());
         }
+        let saved = match way_back {
+            Some(WayBack { folder, keys }) => Some((pods.save(folder, screen).await?, keys)),
+            None => None,
+        };
         let Some(done) = pods.write(self.spec.take().unwrap_or_default(), outcome, screen).await? else {
             return Ok(());
         };
         self.report(&done, outcome, screen)?;
-        self.print_undo(&done, outcome, screen)
+        let Some((snapshot, keys)) = saved.filter(|_| !writes_nothing(&done)) else {
+            return self.print_undo(&done, outcome, screen);
+        };
+        let undo = format!("{}{keys} --snapshot {snapshot}{}", self.place.command("restore"), self.flags);
+        outcome["undo"] = json!(undo);
+        screen.println(format!("To undo this, and every later write to these keys, run\n  {undo}"))
     }
 
     /// Shows the plan, and asks. Returns whether the keys are to be written.
-    pub(super) async fn confirm(
+    async fn confirm(
         &mut self,
         counted: Option<&KeyChanges>,
         outcome: &mut Value,
@@ -189,12 +212,7 @@ impl Rewrite<'_> {
         }
     }
 
-    pub(super) fn report(
-        &self,
-        done: &KeyChanges,
-        outcome: &mut Value,
-        screen: &mut Screen<'_>,
-    ) -> Result<(), Failure> {
+    fn report(&self, done: &KeyChanges, outcome: &mut Value, screen: &mut Screen<'_>) -> Result<(), Failure> {
         outcome["changes"] = json!(done);
         self.check_keys(done)?;
         let KeyChanges { returned, changed, deleted, unchanged, .. } = done;
@@ -206,7 +224,7 @@ impl Rewrite<'_> {
         remark(done).iter().try_for_each(|(_, text)| screen.println(text.replace('\n', "\n  ")))
     }
 
-    pub(super) fn print_undo(
+    fn print_undo(
         &self,
         done: &KeyChanges,
         outcome: &mut Value,
@@ -229,7 +247,7 @@ impl Rewrite<'_> {
     }
 }
 
-pub(super) fn writes_nothing(changes: &KeyChanges) -> bool {
+fn writes_nothing(changes: &KeyChanges) -> bool {
     changes.returned + changes.changed + changes.deleted == 0
 }
 

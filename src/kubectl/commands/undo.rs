@@ -54,7 +54,7 @@ pub(super) async fn run(
                 managed.require().await?;
                 Screen::print_note(&format!("{UNREACHED}: {why}"));
             }
-            return rewrite.run_in_pod(managed, outcome, screen).await;
+            return rewrite.run_in_pod(managed, None, outcome, screen).await;
         }
     }
     let (Ok(connected), Some(retained)) = (&connected, &retained) else {

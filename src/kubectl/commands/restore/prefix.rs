@@ -19,9 +19,8 @@ use crate::{
     args::restore::RestoreArgs,
     backups::Backups,
     commands::{
-        handover,
         place::{self, Connected, Managed, Place, backup::repeat_flags},
-        rewrite::{Pods, Rewrite, UNREACHED, show_patterns, writes_nothing},
+        rewrite::{Rewrite, UNREACHED, WayBack, show_patterns},
         state::{find_in_etcd, find_revision},
     },
     connect::{quote, read_revision},
@@ -198,15 +197,15 @@ impl<'a> Restore<'a> {
                         Some(spec),
                         outcome,
                     );
-                    return rewrite.run_in_pod(managed, outcome, screen).await;
+                    return rewrite.run_in_pod(managed, None, outcome, screen).await;
                 }
                 (Err(_), Ok(_)) => {}
             }
         }
-        self.run_in_pod(managed, &cluster, (&backups, choice?), spec, outcome, screen).await
+        self.run_from_backup(managed, &cluster, (&backups, choice?), spec, outcome, screen).await
     }
 
-    async fn run_in_pod(
+    async fn run_from_backup(
         &self,
         managed: &Managed<'_>,
         cluster: &EtcdCluster,
@@ -215,7 +214,7 @@ impl<'a> Restore<'a> {
         outcome: &mut Value,
         screen: &mut Screen<'_>,
     ) -> Result<(), Failure> {
-        let (kubernetes, args) = (managed.kubernetes, self.args);
+        let args = self.args;
         // Without a recorder too, the latest point would be the present: the snapshot that is taken first.
         if source.target.as_ref().is_some_and(|target| target.latest) {
             return Err(Failure::refused(format!(
@@ -223,37 +222,13 @@ impl<'a> Restore<'a> {
                 managed.name
             )));
         }
-        handover::check_operator(kubernetes).await?;
-        let pods = Pods { kubernetes, cluster, timeout: args.wait.limit.timeout };
         spec.source = Some(source);
         // With --yes, etcd is asked for its revision instead of a preview, so that the backup is read only once.
-        spec.keep_writes_after =
-            if args.yes && !args.dry_run { read_revision(kubernetes, cluster).await } else { None };
-        let counted =
-            if spec.keep_writes_after.is_some() { None } else { Some(pods.preview(&spec, screen).await?) };
-        let saves = !backups.is_recording(args.schedule.as_deref()) && !args.skip_snapshot && !args.dry_run;
-        let mut rewrite = self.describe(moment, Some(spec), outcome);
-        rewrite.lines.1.extend(saves.then(|| {
-            ("first", "the current data is saved as an EtcdSnapshot, in the same store".to_owned())
-        }));
-        if !rewrite.confirm(counted.as_ref(), outcome, screen).await? {
-            return Ok(());
+        if args.yes && !args.dry_run {
+            spec.keep_writes_after = read_revision(managed.kubernetes, cluster).await;
         }
-        let saved = if saves { Some(pods.save(folder, screen).await?) } else { None };
-        let Some(done) = pods.write(rewrite.spec.take().unwrap_or_default(), outcome, screen).await? else {
-            return Ok(());
-        };
-        rewrite.report(&done, outcome, screen)?;
-        let Some(snapshot) = saved.filter(|_| !writes_nothing(&done)) else {
-            return rewrite.print_undo(&done, outcome, screen);
-        };
-        let undo = format!(
-            "{}{} --snapshot {snapshot}{}",
-            self.place.command("restore"),
-            self.show_keys(),
-            rewrite.flags
-        );
-        outcome["undo"] = json!(undo);
-        screen.println(format!("To undo this, and every later write to these keys, run\n  {undo}"))
+        let saves = !backups.is_recording(args.schedule.as_deref()) && !args.skip_snapshot && !args.dry_run;
+        let way_back = saves.then(|| WayBack { folder, keys: self.show_keys() });
+        self.describe(moment, Some(spec), outcome).run_in_pod(managed, way_back, outcome, screen).await
     }
 }

@@ -27,10 +27,10 @@ use crate::{
 const PREVIEW: Duration = Duration::from_secs(1_800);
 
 /// The Pods of one command.
-pub(in crate::commands) struct Pods<'a> {
-    pub(in crate::commands) kubernetes: &'a Kubernetes,
-    pub(in crate::commands) cluster: &'a EtcdCluster,
-    pub(in crate::commands) timeout: Duration,
+pub(super) struct Pods<'a> {
+    pub(super) kubernetes: &'a Kubernetes,
+    pub(super) cluster: &'a EtcdCluster,
+    pub(super) timeout: Duration,
 }
 
 /// A name of its own, because a restore under an earlier name is taken for its copy from Git.
@@ -73,7 +73,7 @@ impl Pods<'_> {
         Ok(create(false).await?.name_any())
     }
 
-    pub(in crate::commands) async fn preview(
+    pub(super) async fn preview(
         &self,
         spec: &EtcdPrefixRestoreSpec,
         screen: &mut Screen<'_>,
@@ -88,7 +88,7 @@ impl Pods<'_> {
     }
 
     /// None if the user does not want to wait, or the counts have gone with a Pod.
-    pub(in crate::commands) async fn write(
+    pub(super) async fn write(
         &self,
         spec: EtcdPrefixRestoreSpec,
         outcome: &mut Value,
@@ -131,7 +131,7 @@ impl Pods<'_> {
     }
 
     /// Takes the snapshot that can undo the restore, and returns its name.
-    pub(in crate::commands) async fn save(
+    pub(super) async fn save(
         &self,
         folder: SnapshotLocation,
         screen: &mut Screen<'_>,
