@@ -14,6 +14,7 @@ use std::{
 
 use etcd_client::{Client, DeleteOptions, GetOptions, Txn, TxnOp};
 use etcd_operator_testbed::{Context as _, Error, ObjectStore, Result};
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::Secret;
 use rand::Rng as _;
 use serde_json::json;
@@ -51,6 +52,35 @@ async fn put_hundred(client: &mut Client, bytes: usize, key: impl Fn(u64) -> Str
     }));
     let written = client.txn(Txn::new().and_then(puts)).await.context("writing")?;
     Ok(written.header().map_or(0, etcd_client::ResponseHeader::revision))
+}
+
+/// Runs `work` beside a client that writes every 5 ms. Returns that client's 99th percentile too.
+async fn beside_client<T>(client: &Client, work: impl Future<Output = Result<T>>) -> Result<(T, Duration)> {
+    let (mut client, mut times) = (client.kv_client(), Vec::new());
+    let write = async {
+        loop {
+            let since = Instant::now();
+            client.put("/client", "value", None).await.context("a client's request has failed")?;
+            times.push(since.elapsed());
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let done = tokio::select! {
+        done = work => done,
+        failed = write => failed,
+    }?;
+    times.sort();
+    Ok((done, times.get(times.len() * 99 / 100).copied().unwrap_or_default()))
+}
+
+async fn measure_idle(client: &Client) -> Result<Duration> {
+    let idle = tokio::time::sleep(Duration::from_secs(5)).map(Ok);
+    Ok(beside_client(client, idle).await?.1)
+}
+
+fn note_latency(table: &mut Table, name: &str, latencies: &[Duration], idle: Duration) {
+    let busy = median(latencies);
+    table.note(format!("{name}: a client's 99th percentile is {busy:.1?}, and {idle:.1?} without it"));
 }
 
 async fn time_history(writes: u64, table: &mut Table) -> Result<()> {
@@ -120,14 +150,18 @@ async fn time_undo(gib: i64, table: &mut Table) -> Result<()> {
     run(&format!("backup schedule {CLUSTER} {to} --keep-days 1 --continuous")).await?;
 
     let (writer, mut times) = (Writer::start(&clusters, CLUSTER).await?, [Vec::new(), Vec::new()]);
+    let (mut idle, mut latencies) = (Vec::new(), Vec::new());
     for n in 0..number("BENCH_RUNS", 3) {
         let prefix = format!("/registry/pods/{n}/");
         let deleted =
             client.delete(&*prefix, Some(DeleteOptions::new().with_prefix())).await.context("deleting")?;
         let point = deleted.header().map_or(0, etcd_client::ResponseHeader::revision) - 1;
-        // A person needs longer to notice it.
-        tokio::time::sleep(Duration::from_secs(6)).await;
-        times[0].push(run(&format!("undo {CLUSTER} {} --yes", point + 1)).await?);
+        // A person needs longer than this to notice it.
+        idle.push(measure_idle(&client).await?);
+        let (time, latency) =
+            beside_client(&client, run(&format!("undo {CLUSTER} {} --yes", point + 1))).await?;
+        times[0].push(time);
+        latencies.push(latency);
         let again =
             client.delete(&*prefix, Some(DeleteOptions::new().with_prefix())).await.context("deleting")?;
         let again = again.header().map_or(0, etcd_client::ResponseHeader::revision);
@@ -144,6 +178,7 @@ async fn time_undo(gib: i64, table: &mut Table) -> Result<()> {
     let written = writer.done();
     table.add(format!("failed requests of {}", written.written), 0.0, written.retried.into(), Unit::Count);
     let name = format!("1,000 of {} keys back into {gib} GiB, from etcd", batches * 100);
+    note_latency(table, &name, &latencies, median(&idle));
     table.time(name, median(&times[1]).as_secs_f64() / 3.0, median(&times[0]));
     table.note(format!("from etcd: {} s. From the backup: {} s", list(&times[0]), list(&times[1])));
     drop((writer, store));

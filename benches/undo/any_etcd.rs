@@ -1,6 +1,6 @@
 //! The plugin on an etcd without Kubernetes, beside etcd's own tools.
 
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::*;
@@ -8,30 +8,6 @@ use crate::support::rig::tool;
 
 /// How long etcdctl may take. Its time grows with the square of the revisions.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Runs `work` beside a client that writes every 5 ms. Returns that client's 99th percentile too.
-async fn beside_client<T>(client: &Client, work: impl Future<Output = Result<T>>) -> Result<(T, Duration)> {
-    let (mut client, mut times) = (client.kv_client(), Vec::new());
-    let write = async {
-        loop {
-            let since = Instant::now();
-            client.put("/client", "value", None).await.context("a client's request has failed")?;
-            times.push(since.elapsed());
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let done = tokio::select! {
-        done = work => done,
-        failed = write => failed,
-    }?;
-    times.sort();
-    Ok((done, times.get(times.len() * 99 / 100).copied().unwrap_or_default()))
-}
-
-async fn measure_idle(client: &Client) -> Result<Duration> {
-    let idle = tokio::time::sleep(Duration::from_secs(5)).map(Ok);
-    Ok(beside_client(client, idle).await?.1)
-}
 
 /// Adds the time, the memory and the client's latency of a command. `before` prepares each run.
 async fn time_plugin(
@@ -52,10 +28,7 @@ async fn time_plugin(
     }
     table.time(name, wanted.0.as_secs_f64(), median(&times));
     table.add("  its peak", wanted.1, peak, Unit::Megabytes);
-    table.note(format!(
-        "{name}: a client's 99th percentile is {:.1?}, and {idle:.1?} without it",
-        median(&latencies)
-    ));
+    note_latency(table, name, &latencies, idle);
     Ok(())
 }
 
