@@ -27,7 +27,8 @@ impl ControllerContext {
         let by_default = cluster.spec.helper_pods.as_ref().is_none_or(|own| own.resources.is_none());
         match self.writer.create(Failpoint::CreatePod, &pod).await {
             Err(ApiFailure::Forbidden(why)) if by_default && is_limit_range(&why) => {
-                self.writer.create(Failpoint::CreatePod, &resources::sized_as_member(pod, cluster)).await
+                let pod = resources::sized_as_member(pod, cluster, &why);
+                self.writer.create(Failpoint::CreatePod, &pod).await
             }
             other => other,
         }

@@ -162,9 +162,16 @@ mod tests {
         let mut snapshot: EtcdSnapshot = object(json!({"clusterRef": {"name": "db"}, "destination": {}}));
         snapshot.status.get_or_insert_default().artifact.get_or_insert_default().unpacked_bytes =
             Some(1 << 30);
-        let mut pod =
-            resources::prefix_restore_pod(&restore, &object(json!({"version": "3.6.16"})), &[], "i").unwrap();
+        let cluster = object(json!({"version": "3.6.16"}));
+        let mut pod = resources::prefix_restore_pod(&restore, &cluster, &[], "i").unwrap();
         resources::fit_prefix_restore_pod(&mut pod, &[Arc::new(snapshot)], true);
+        for (resource, limit) in [("memory", json!("10240Mi")), ("ephemeral-storage", json!(null))] {
+            let refusal = format!("maximum {resource} usage per Container is 8Gi");
+            let again = json!(resources::sized_as_member(pod.clone(), &cluster, &refusal));
+            let amounts = &again["spec"]["containers"][0]["resources"];
+            assert_eq!(amounts["requests"]["ephemeral-storage"], "3072Mi");
+            assert_eq!(amounts["limits"]["ephemeral-storage"], limit);
+        }
         let pod = json!(pod);
         assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["ephemeral-storage"], "3072Mi");
         assert_eq!(resources::task_of(&pod)["RestorePrefix"]["keeps_record"], true);

@@ -98,8 +98,10 @@ pub(super) fn current(pod: &Pod) -> ResourceRequirements {
 }
 
 /// The same helper Pod with the resources of a member, which the LimitRanges of the namespace are known to accept.
-pub(crate) fn sized_as_member(mut pod: Pod, cluster: &EtcdCluster) -> Pod {
+/// It keeps its scratch space, but not a limit on it that the `refusal` names.
+pub(crate) fn sized_as_member(mut pod: Pod, cluster: &EtcdCluster, refusal: &str) -> Pod {
     let mut scratch = current(&pod);
+    scratch.limits.take_if(|_| refusal.contains(SCRATCH));
     for amounts in scratch.requests.iter_mut().chain(&mut scratch.limits) {
         amounts.retain(|name, _| name == SCRATCH);
     }
