@@ -72,7 +72,11 @@ impl Groups {
         } else {
             self.puts.end_folder(&write.key);
             match &mut self.deleted {
-                Some(group) => group.add_write(write, self.deletions),
+                Some(group) => {
+                    self.bursts.end_run(&group.prefix);
+                    self.bursts.end_run(&write.key);
+                    group.add_write(write, self.deletions);
+                }
                 None => self.deleted = Some(Group::of(write, self.deletions)),
             }
         }
@@ -89,6 +93,7 @@ impl Groups {
     }
 
     fn end_revision(&mut self) {
+        self.puts.end_revision(self.revision.0, self.revision.1);
         let Some(mut group) = self.deleted.take() else { return };
         group.shares_revision = group.count < self.revision.1;
         if group.count == 1 {

@@ -28,7 +28,7 @@ pub struct EtcdArgs {
     /// File with its private key
     #[arg(id = "client_key", long = "key", value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// With false, use TLS also for an address without https://
+    /// With false, use TLS for an address without a scheme
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub insecure_transport: Option<bool>,
     /// Accept any certificate of a member

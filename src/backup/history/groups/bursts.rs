@@ -86,6 +86,11 @@ impl Bursts {
         }
     }
 
+    /// Ends the run beside a key of another group, which a pattern for the run's folder would match.
+    pub(super) fn end_run(&mut self, key: &[u8]) {
+        self.open.remove(folder(key));
+    }
+
     /// Notes a revision that has deleted several keys under `prefix`. An undo of a range around it would take it back too.
     pub(super) fn interrupt(&mut self, prefix: &[u8]) {
         if !is_expiring(prefix) {

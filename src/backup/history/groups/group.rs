@@ -43,7 +43,7 @@ pub struct Group {
     pub to: Stamp,
     /// The earliest [`Write::began`].
     pub began: Stamp,
-    /// Whether one of its revisions has other writes too.
+    /// Whether one of its revisions may have other writes too.
     pub(super) shares_revision: bool,
     /// The places of its first and last deletion among all deletions.
     numbers: (u64, u64),
@@ -85,7 +85,7 @@ impl Group {
             from: write.at,
             to: write.at,
             began: write.began,
-            shares_revision: false,
+            shares_revision: true,
             numbers: (number, number),
             revisions: Some(
                 [write.began, write.at].map(|at| at.revision..=at.revision).into_iter().collect(),
@@ -143,18 +143,29 @@ impl Group {
         vec![to_pattern(&self.prefix), format!("{}*/**/{}/*", to_pattern(root), to_pattern(name))]
     }
 
-    /// None for the puts of several revisions, which are seldom one accident, and for many puts, which no few patterns name exactly.
+    /// Whether [`Self::to_patterns`] match only its keys, or only its namespace.
+    pub fn has_exact_patterns(&self) -> bool {
+        self.scopes.is_exact() || matches!(self.change, Change::Namespace { .. })
+    }
+
+    /// None for the puts of several revisions, which are seldom one accident, and for puts that no short command names exactly.
     pub fn undo(&self) -> Option<Undo> {
         let span = RevisionSet::from_iter([self.from.revision..=self.to.revision]);
         let has_every_deletion = self.numbers.1 - self.numbers.0 < self.count;
         let (revisions, only_deletes, needs_patterns) = match (self.change, &self.revisions) {
-            (Change::Put, _) if self.from != self.to || !self.scopes.is_exact() => return None,
+            (Change::Put, _) if self.from != self.to => return None,
+            (Change::Put, _) if !self.scopes.is_exact() => {
+                (Some(span).filter(|_| !self.shares_revision)?, false, false)
+            }
             (Change::Put | Change::Namespace { .. }, _) => (span, false, true),
             (Change::Delete, Some(own)) if *own == span || self.began != self.from || !has_every_deletion => {
                 (own.clone(), self.shares_revision, false)
             }
             // A range is shorter than a list. With other deletions in it, the group is one run, and has all of its folder.
-            (Change::Delete, _) => (span, true, !has_every_deletion),
+            (Change::Delete, _) => {
+                let first_mark = RevisionSet::from_iter([self.began.revision..=self.began.revision]);
+                (span.join(&first_mark), true, !has_every_deletion)
+            }
         };
         Some(Undo {
             revisions,

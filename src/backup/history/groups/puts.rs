@@ -31,6 +31,13 @@ impl Puts {
         }
     }
 
+    /// Notes that the last revision had `count` writes.
+    pub(super) fn end_revision(&mut self, revision: i64, count: u64) {
+        if let Some(group) = self.all.last_mut().filter(|group| group.from.revision == revision) {
+            group.shares_revision = group.count < count;
+        }
+    }
+
     /// Later puts beside this key must not seem to come before its deletion.
     pub(super) fn end_folder(&mut self, key: &[u8]) {
         self.open.iter_mut().for_each(|open| _ = open.remove(folder(key)));

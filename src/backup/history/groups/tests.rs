@@ -98,10 +98,19 @@ fn a_long_burst_among_routine_deletions_gets_a_pattern_only_for_one_folder() {
 
 #[test]
 fn many_puts_of_one_revision_get_no_pattern_that_matches_its_other_writes() {
-    assert_eq!(
-        sum_up(["- put /a/1 /a/2", "- put /b/1 /b/2 /b/3 /b/4 /b/5"]),
-        ["2 put /a/: 1 /a/1 /a/2", "5 put /b/"]
-    );
+    let lines = ["- put /a/1 /a/2", "- put /b/1 /b/2 /b/3 /b/4 /b/5", "- put /d/1 /c/1 /c/2 /c/3 /c/4 /c/5"];
+    assert_eq!(sum_up(lines), ["2 put /a/: 1 /a/1 /a/2", "5 put /b/: 2", "5 put /c/", "1 put /d/1: 3 /d/1"]);
+}
+
+#[test]
+fn the_pattern_of_a_long_burst_spans_no_transaction_that_deletes_in_its_folder() {
+    for transaction in ["- delete /app/t/x /index/x", "- delete /index/x /app/t/x"] {
+        let step = |n: usize| [format!("- delete /app/t/{n}"), format!("- delete /locks/{n}")];
+        let lines = (0..150).flat_map(step).chain([transaction.to_owned()]).chain((150..300).flat_map(step));
+        let rows = Vec::from_iter(sum_up(lines).into_iter().filter(|row| !row.contains("/locks/")));
+        let runs = ["1-299", "302-600"].map(|span| format!("150 deleted /app/t/: {span} --deletes /app/t/*"));
+        assert_eq!(rows, [&runs[0], "2 deleted /: 301", &runs[1]]);
+    }
 }
 
 #[test]
@@ -142,6 +151,9 @@ fn each_of_two_namespaces_has_one_row_from_its_mark_on() {
 #[test]
 fn the_undo_of_a_marked_object_begins_at_the_mark() {
     assert_eq!(list_deletions(["0 mark /a/1", "0 put /a/2", "70 delete /a/1"]), ["1 deleted /a/1: 1,3"]);
+    let marks = (0..150).map(|n| format!("- mark /a/{n}"));
+    let deletions = (0..150).flat_map(|n| [format!("- delete /a/{n}"), "- put /b".to_owned()]);
+    assert_eq!(list_deletions(marks.chain(deletions)), ["150 deleted /a/: 1,151-449 --deletes"]);
 }
 
 #[test]

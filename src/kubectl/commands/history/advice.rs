@@ -77,23 +77,20 @@ impl<'a> Advice<'a> {
         began: Stamp,
         deleted: impl FnOnce() -> Option<Vec<String>>,
     ) -> Option<String> {
-        let at = match (self.place, began.time) {
-            (Place::File(_), _) => (began.revision - 1).to_string(),
-            (_, Some(time)) if self.is_former => show_second(time),
-            _ => {
-                let patterns = if undo.patterns.is_empty() { &self.shown } else { &undo.patterns };
-                let deletes = if undo.only_deletes { " --deletes" } else { "" };
-                return Some(format!(
-                    "{} {}{deletes}{}{}",
-                    self.undo,
-                    undo.revisions,
-                    show_patterns(patterns),
-                    self.flags
-                ));
-            }
-        };
-        // No running etcd is known to have these revisions, so only absent keys can be brought back safely.
-        Some(self.bring_back(&at, &deleted()?))
+        if let Some(at) = self.find_restore_point(began) {
+            return Some(self.bring_back(&at, &deleted()?));
+        }
+        let patterns = if undo.patterns.is_empty() { &self.shown } else { &undo.patterns };
+        let deletes = if undo.only_deletes { " --deletes" } else { "" };
+        Some(format!("{} {}{deletes}{}{}", self.undo, undo.revisions, show_patterns(patterns), self.flags))
+    }
+
+    /// The point before `began`, if no running etcd is known to have that revision. Then only absent keys can come back safely.
+    pub(super) fn find_restore_point(&self, began: Stamp) -> Option<String> {
+        match self.place {
+            Place::File(_) => Some((began.revision - 1).to_string()),
+            _ => began.time.filter(|_| self.is_former).map(show_second),
+        }
     }
 
     fn bring_back(&self, at: &str, patterns: &[String]) -> String {

@@ -143,6 +143,10 @@ impl<'a, 'b> Rows<'a, 'b> {
         let undo = group
             .undo()
             .and_then(|undo| self.advice.undo(&undo, began, || is_deletion.then(|| group.to_patterns())));
+        let is_wider =
+            undo.is_some() && !group.has_exact_patterns() && self.advice.find_restore_point(began).is_some();
+        let warning =
+            is_wider.then(|| "That command also brings back other absent keys that match".to_owned());
         if self.args.output.is_data() {
             let mut row = span("group", from, to);
             (row["change"], row["count"]) = (json!(if is_deletion { "delete" } else { "put" }), json!(count));
@@ -151,6 +155,7 @@ impl<'a, 'b> Rows<'a, 'b> {
                 (None, bytes) => row["prefixBase64"] = json!(bytes),
             }
             undo.into_iter().for_each(|undo| row["undo"] = json!(undo));
+            warning.into_iter().for_each(|warning| row["advice"] = json!(warning));
             return self.add_data(&row);
         }
         let keys = match (change, show_bytes(&group.prefix)) {
@@ -160,7 +165,13 @@ impl<'a, 'b> Rows<'a, 'b> {
             (_, key) => key.into_owned(),
         };
         let change = format!("{count} {}", if is_deletion { "deleted" } else { "put" });
-        self.add_line(from, to, &change, &keys, undo.map(|undo| format!("undo: {undo}")))
+        self.add_line(
+            from,
+            to,
+            &change,
+            &keys,
+            undo.map(|undo| format!("undo: {undo}")).into_iter().chain(warning),
+        )
     }
 
     pub(super) fn gap(&mut self, gap: &Gap) -> Result<(), Failure> {

@@ -112,11 +112,11 @@ impl Etcdctl {
             let advice = match &failure {
                 EtcdFailure::Auth(..) => ". It needs a user with the role root",
                 _ if tls.is_none() => ". If it has TLS, add --cacert, --cert and --key",
-                _ if self.all.cacert.is_none() => ". If it has a private CA, name its file with --cacert",
                 _ => "",
             };
             // Nothing was sent that etcd could have applied.
             let why = if let EtcdFailure::Ambiguous(why) = failure { why } else { failure.to_string() };
+            let why = why.replace("ca.crt", "--cacert").replace("tls.crt", "the member's --cert-file");
             Failure::refused(format!("cannot use {}: {why}{advice}", self.name()))
         })
     }

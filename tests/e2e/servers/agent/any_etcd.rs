@@ -246,6 +246,15 @@ async fn a_snapshot_file_is_read_and_gives_keys_back_however_it_is_packed() {
     }
     etcd.fails("kubectl etcd history cut.db", "cut short");
     etcd.fails("kubectl etcd undo k3s.zip 6", "--from");
+
+    for n in 0..5 {
+        etcd.put(format!("/users/{n}"), "").await;
+    }
+    etcd.delete("/users/").await;
+    etcd.save("later.db");
+    let rows = etcd.rows("later.db --deletes");
+    assert!(rows[0]["advice"].is_null(), "{rows:?}");
+    assert!(rows.last().unwrap()["advice"].as_str().unwrap().contains("other absent keys"), "{rows:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,7 +311,7 @@ async fn etcdctls_flags_reach_an_etcd_with_mtls_and_a_login_and_its_file_stays_o
     let tls = "--cacert ca.crt --cert tls.crt --key tls.key";
     etcd.fails("kubectl etcd history", "--cacert");
     etcd.fails(&format!("kubectl etcd history {tls} --user root:wrong"), "authentication failed");
-    etcd.fails("kubectl etcd history --insecure-transport=false", "cannot verify the server");
+    etcd.fails("kubectl etcd history --insecure-transport=false", "unknown CA. --cacert must have");
     let by_system = "kubectl etcd history --insecure-transport=false --cert tls.crt --key tls.key";
     etcd.run(&format!("export SSL_CERT_FILE=ca.crt; {by_system} --user root:pass:word"));
     let history = etcd.run(&format!("kubectl etcd history {tls} --user root:pass:word --deletes"));
