@@ -105,6 +105,7 @@ async fn time_history(writes: u64, table: &mut Table) -> Result<()> {
     recorder.kill().await.context("ending the recorder")?;
     etcd.kill().await.context("ending etcd")?;
 
+    say("measuring …");
     let folder = format!("s3://{} --endpoint {} --identity {KEY}", ObjectStore::BUCKET, rig.store.endpoint());
     let exported: PathBuf = rig.folder.path().join("exported.db");
     let mut wanted = None;
@@ -149,6 +150,7 @@ async fn time_undo(gib: i64, table: &mut Table) -> Result<()> {
     let to = format!("--to s3://{}/db --endpoint {} --secret s3", ObjectStore::BUCKET, store.endpoint());
     run(&format!("backup schedule {CLUSTER} {to} --keep-days 1 --continuous")).await?;
 
+    say("measuring …");
     let (writer, mut times) = (Writer::start(&clusters, CLUSTER).await?, [Vec::new(), Vec::new()]);
     let (mut idle, mut latencies) = (Vec::new(), Vec::new());
     for n in 0..number("BENCH_RUNS", 3) {

@@ -48,6 +48,7 @@ pub(super) async fn time_history(revisions: u64, table: &mut Table) -> Result<()
         .try_for_each(async |_| Ok(()))
         .await
         .context("writing")?;
+    say("measuring …");
     let (name, line) =
         (format!("history of {revisions} revisions"), format!("history {endpoints} --since 1"));
     // The member stays busy after etcdctl has gone, so that comes last.
@@ -95,6 +96,7 @@ pub(super) async fn time_file(gib: i64, table: &mut Table) -> Result<()> {
     let (file, scratch) =
         (rig.folder.path().join("nightly.db").display().to_string(), other.folder.path().join("scratch"));
     run_tool("etcdctl", &[&endpoints, "snapshot", "save", &file]).await?;
+    say("measuring …");
     let delete = async || {
         client
             .kv_client()
